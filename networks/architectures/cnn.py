@@ -220,6 +220,8 @@ class Block(nn.Module):
 class SmallFeatures(nn.Module):
     """Give each sample's features mean 0 and a small deviation, so that the head bears the convolutions' rate."""
 
+    deviation = 0.1  # for modules that torch.save has stored without one
+
     def __init__(self, deviation: float = 0.1):
         super().__init__()
         self.deviation = deviation

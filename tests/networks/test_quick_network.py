@@ -107,3 +107,10 @@ def test_squeezenet_bn_learns_and_is_scored_split_and_exported(tmp_path):
         scores = run.scores(method, **options)
         assert scores.count() == 100 and scores.std() > 0
     assert export.main([str(whole.parent), str(tmp_path / "model.onnx")]) == 0
+
+
+def test_a_module_that_was_saved_without_its_deviation_gives_the_same_outputs():
+    network, images = load_model("cnn_quick", 3, (1, 8, 8), seed=0).eval(), torch.arange(128.0).view(2, 1, 8, 8)
+    expected = network[:-1](images)
+    del network[-2].deviation
+    assert torch.equal(network[:-1](images), expected)
