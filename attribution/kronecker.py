@@ -147,7 +147,8 @@ def invert_mean(sums: Factor, count: float) -> Factor:
             block_GKK.zero_()
             continue
         block_GKK.div_(scale).diagonal(dim1=1, dim2=2).add_(DAMPING)
-        block_GKK.copy_(torch.cholesky_inverse(torch.linalg.cholesky(block_GKK))).mul_(count / scale)
+        damped_GKK = block_GKK.cpu() if block_GKK.is_mps else block_GKK  # PyTorch 2.10 cannot invert on Apple's GPUs
+        block_GKK.copy_(torch.cholesky_inverse(torch.linalg.cholesky(damped_GKK))).mul_(count / scale)
     return sums
 
 

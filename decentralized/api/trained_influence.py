@@ -140,7 +140,7 @@ def try_task(network: ForeignNetwork, train: Stream, loss: Any = None) -> Guesse
                 yield targets_B.cpu()
 
     if outputs_1C.dim() > 2:  # they are large, and the next sample may have another length
-        return guess_task(outputs_1C.cpu(), targets_1.cpu(), read_targets())
+        return guess_task(outputs_1C.cpu(), targets_1.cpu(), read_targets(), list(train.names))
     outputs, targets = [], []
     for positions_B in spread_positions(n, TRIED).split(TRIED_AT_ONCE):
         inputs, targets_B = network.read_batch(train, positions_B)
@@ -148,7 +148,7 @@ def try_task(network: ForeignNetwork, train: Stream, loss: Any = None) -> Guesse
         targets.append(targets_B.cpu())
     if len({outputs_BC.shape[1] for outputs_BC in outputs}) > 1:
         raise UsageError("the number of outputs varies between batches: pass loss=, which must ignore the padding.")
-    return guess_task(torch.cat(outputs), torch.cat(targets), read_targets())
+    return guess_task(torch.cat(outputs), torch.cat(targets), read_targets(), list(train.names))
 
 
 def find_positions(network: ForeignNetwork, train: Stream, has_loss: bool) -> Positions | None:

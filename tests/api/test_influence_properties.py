@@ -1,6 +1,7 @@
 """dl.influence scores the real model and loss, and what must not matter does not."""
 
 import copy
+from contextlib import nullcontext
 from functools import partial
 
 import numpy as np
@@ -187,12 +188,42 @@ def test_soft_targets_and_ignored_labels_count_as_in_pytorch():
     assert score_rows(network, X, y).any().tolist() == (y >= 0).tolist()
 
 
-def test_one_row_anywhere_makes_the_task_multi_label(capsys):
-    network, X, y = make_rows()
-    targets = F.one_hot(y).repeat(10, 1)
-    targets[201] = 1
-    score_rows(network, X.repeat(10, 1), targets)
-    assert "multi-label" in capsys.readouterr().err
+def make_targets(kind):
+    network, X, y = make_rows(outputs=1 if kind == "one logit" else 3)
+    targets = {"one logit": y % 2, "one-hot": F.one_hot(y), "multi-label": X[:, :3] > 0, "regression": X[:, :3]}[kind]
+    return network, X.repeat(3, 1), torch.cat([targets.double()] * 3)
+
+
+@pytest.mark.parametrize(
+    "kind, value, task",
+    [("one-hot", 1, "multi-label"), ("one-hot", 1 / 3, "soft"), ("one logit", 0.5, "regression"),
+     ("multi-label", -1, "regression")],
+)  # fmt: skip
+def test_a_row_that_decides_the_task_is_named(kind, value, task, capsys):
+    network, X, targets = make_targets(kind)
+    targets[101] = value
+    with pytest.warns(UserWarning, match=f"1 of 120 .* sample 101, alone decide .*{task}.*loss=") as caught:
+        score_rows(network, X, targets)
+    assert task in capsys.readouterr().err and caught[0].filename == __file__
+
+
+@pytest.mark.filterwarnings("error::UserWarning")
+@pytest.mark.parametrize("kind, value", [("one logit", -100), ("one-hot", -100), ("multi-label", -100), ("one-hot", 0)])
+def test_an_ignored_label_keeps_the_task(kind, value):
+    network, X, targets = make_targets(kind)
+    expected = score_rows(network, X, targets)
+    targets[7] = value
+    with nullcontext() if value else pytest.warns(UserWarning, match="sample 7, name no class"):
+        table = score_rows(network, X, targets)
+    assert not table.pop(7).any() and correlate(table, expected.drop(columns=7)) > 0.98
+
+
+@pytest.mark.filterwarnings("error::UserWarning")
+@pytest.mark.parametrize("kind, value, task", [("one-hot", 0, "multi-label"), ("regression", -100, "regression")])
+def test_many_empty_rows_and_regression_targets_are_not_ignored(kind, value, task, capsys):
+    network, X, targets = make_targets(kind)
+    targets[::4] = value
+    assert score_rows(network, X, targets).all(axis=None) and task in capsys.readouterr().err
 
 
 # ---- the model
@@ -232,10 +263,11 @@ def test_short_texts_at_the_start_do_not_size_the_batches():
     assert model.most_tokens == 2 * 500
 
 
-def test_it_begins_again_with_half_if_the_memory_runs_out():
+@pytest.mark.parametrize("error", [torch.OutOfMemoryError(), RuntimeError("MPS backend out of memory (MPS allocated")])
+def test_it_begins_again_with_half_if_the_memory_runs_out(error):
     def refuse_large_batches(_, inputs):
         if len(inputs[0]) > 8:
-            raise torch.OutOfMemoryError
+            raise error
 
     network, X, y = make_rows()
     expected = score_rows(network, X, y)

@@ -97,10 +97,18 @@ def set_tf32(is_allowed: bool) -> None:
     cudnn.conv.fp32_precision = cudnn.rnn.fp32_precision = "tf32" if is_allowed else "ieee"
 
 
+def is_out_of_memory(error: Exception) -> bool:
+    """Return whether a GPU has run out of memory. Apple's raise a plain RuntimeError."""
+    return isinstance(error, torch.OutOfMemoryError) or "MPS backend out of memory" in str(error)
+
+
 def halve_until_fit(compute: Callable[[int], T], batch_size: int) -> T:
     """Return ``compute(batch_size)``. If the GPU runs out of memory, try again with half the batch."""
     while batch_size > 1:
-        with contextlib.suppress(torch.OutOfMemoryError):
+        try:
             return compute(batch_size)
+        except RuntimeError as error:
+            if not is_out_of_memory(error):
+                raise
         batch_size //= 2
     return compute(1)

@@ -18,7 +18,7 @@ from decentralized.api.modules.guessed_task import LogitWatch, keep_outputs
 from decentralized.api.modules.sample_losses import FAILURES, Positions
 from decentralized.attribution.kfac import Batches, Loss
 from decentralized.utils.errors import UsageError
-from decentralized.utils.process.devices import list_autocasts
+from decentralized.utils.process.devices import is_out_of_memory, list_autocasts
 from decentralized.utils.process.progress import say_once
 
 TOKEN_FIELDS = ("input_ids", "attention_mask", "token_type_ids")  # in the order in which programs pack them
@@ -60,9 +60,11 @@ class ForeignNetwork(nn.Module):
                 for device_type, dtype in self.autocasts.items():
                     precision.enter_context(torch.autocast(device_type, dtype, cache_enabled=False))
                 outputs = self.call_model(inputs)
-        except (torch.OutOfMemoryError, RaggedField):
+        except RaggedField:
             raise
         except (*FAILURES, KeyError) as error:
+            if is_out_of_memory(error):
+                raise
             cause = str(error).partition("\n")[0]
             raise UsageError(f"the model fails on the inputs, which it gets unchanged: {cause}") from error
         if isinstance(outputs, Mapping):

@@ -5,7 +5,8 @@ Legend: m tried samples, B batch, C outputs.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+import warnings
+from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 from itertools import chain
 from typing import Any, NamedTuple
@@ -16,8 +17,10 @@ from torch.nn import functional as F
 from torch.overrides import TorchFunctionMode
 
 from decentralized.api.modules.sample_losses import IGNORED, Positions, SampleLosses
+from decentralized.api.modules.target_survey import find_distributions, survey_targets
 from decentralized.attribution.kfac import Loss, compute_tempered_losses, negate_margins
 from decentralized.utils.errors import UsageError
+from decentralized.utils.wording import count_noun
 
 NO_PROBABILITIES = "the first outputs looked like probabilities, but later ones are none: pass loss=."
 
@@ -33,22 +36,41 @@ class GuessedTask(NamedTuple):
     positions: Positions | None = None
 
 
-def guess_task(outputs_mC: Tensor, targets_m: Tensor, all_targets: Iterable[Tensor] = ()) -> GuessedTask:
+def guess_task(
+    outputs_mC: Tensor, targets_m: Tensor, all_targets: Iterable[Tensor] = (), names: Sequence[Any] = ()
+) -> GuessedTask:
     """Return the usual task for these outputs and targets. Raise :class:`UsageError` if there is none. The batches of
-    ``all_targets`` are read where the values decide, and not the shapes."""
+    ``all_targets`` are read where the values decide, and not the shapes. ``names``: of their samples, for a warning if
+    only a few decide."""
+    choose = partial(choose_task, outputs_mC, targets_m)
+    if targets_m.numel() != outputs_mC.numel():
+        return choose(is_binary=False, are_distributions=False)
+    survey = survey_targets(all_targets if names else chain([targets_m], all_targets), len(names))
+
+    def warn(rows: list[int], consequence: str) -> None:
+        samples = f"{len(rows):,} of {count_noun(len(names), 'training sample')}, such as sample {names[rows[0]]!r}"
+        warnings.warn(f"the targets of {samples}, {consequence}: correct them, or pass loss=", stacklevel=7)
+
+    # Among one-hot rows, a few empty ones have no label. PyTorch's cross-entropy ignores them too.
+    has_only_gaps = survey.unnormalized == survey.empty and survey.are_few(survey.empty)
+    task = choose(is_binary=not survey.non_binary, are_distributions=has_only_gaps)
+    if survey.empty and task.has_classes and outputs_mC.shape[1] > 1:
+        warn(survey.empty, "name no class, and are ignored")
+
+    usual = choose(is_binary=survey.are_few(survey.non_binary), are_distributions=survey.are_few(survey.unnormalized))
+    if task.description != usual.description:
+        is_by_values = survey.non_binary and survey.are_few(survey.non_binary)
+        odd_rows = survey.non_binary if is_by_values else sorted(set(survey.unnormalized) - set(survey.empty))
+        warn(odd_rows, f"alone decide that {task.description.partition(',')[0]}")
+    return task
+
+
+def choose_task(outputs_mC: Tensor, targets_m: Tensor, is_binary: bool, are_distributions: bool) -> GuessedTask:
+    """Return the task, given whether all targets are 0 or 1, and whether those of each sample add up to 1."""
     m, C = outputs_mC.shape[:2]
     are_probabilities = bool(((outputs_mC >= 0) & (outputs_mC <= 1)).all())
     has_same_size = targets_m.numel() == outputs_mC.numel()
     is_flat = outputs_mC.dim() == 2
-
-    is_binary = are_distributions = has_same_size
-    for targets_B in chain([targets_m], all_targets):
-        targets_BC = targets_B.reshape(len(targets_B), -1).double()
-        is_binary &= bool(((targets_BC == 0) | (targets_BC == 1)).all())
-        are_distributions &= is_distribution(targets_BC)
-        if not (is_binary or are_distributions):
-            break
-
     if is_flat and C > 1 and (targets_m.numel() == m or are_distributions):
         is_soft = are_distributions and not is_binary
         if is_distribution(outputs_mC):
@@ -65,12 +87,18 @@ def guess_task(outputs_mC: Tensor, targets_m: Tensor, all_targets: Iterable[Tens
     form = "probabilities" if are_probabilities else "logits"
     if is_flat and C == 1:
         return classify(f"{form} of class 1", convert)
-    return compare_elements(f"multi-label {form}", "cross-entropy", convert, F.binary_cross_entropy_with_logits)
+    return compare_elements(f"multi-label {form}", "cross-entropy", convert, compute_binary_losses)
+
+
+def compute_binary_losses(logits: Tensor, targets: Tensor, reduction: str) -> Tensor:
+    """Return the binary cross-entropy, in which ignored labels have no loss."""
+    weights = (targets != IGNORED).to(logits)
+    return F.binary_cross_entropy_with_logits(logits, targets * weights, weights, reduction=reduction)
 
 
 def is_distribution(values_mC: Tensor) -> bool:
     """Tell whether each row has probabilities that add up to 1."""
-    return bool((values_mC >= 0).all() and (values_mC.sum(1) - 1).abs().max() < 1e-2)
+    return bool(find_distributions(values_mC).all())
 
 
 class LogitWatch(TorchFunctionMode):
@@ -131,7 +159,8 @@ def judge_labels(loss: Loss, logits_BC: Tensor, targets: Tensor | None) -> Tenso
         return loss(*pair_labels(logits_BC, targets.flatten().masked_fill(is_ignored_B, 0))) * ~is_ignored_B
     losses_B = loss(*pair_labels(logits_BC, targets))
     targets_BC = targets.to(logits_BC)
-    if not is_distribution(targets_BC):
+    targets_BC = targets_BC.masked_fill(targets_BC == IGNORED, 0)
+    if not is_distribution(targets_BC[targets_BC.any(1)]):
         raise UsageError("each training sample has one class, but a row of targets does not add up to 1: pass loss=.")
     return losses_B.where(targets_BC.amax(1) == 1, F.cross_entropy(logits_BC, targets_BC, reduction="none"))
 

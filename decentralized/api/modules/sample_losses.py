@@ -19,6 +19,7 @@ from torch.overrides import TorchFunctionMode
 
 from decentralized.attribution.kfac import find_counted
 from decentralized.utils.errors import UsageError, in_short
+from decentralized.utils.process.devices import is_out_of_memory
 from decentralized.utils.process.progress import say_once
 
 IGNORED = -100  # PyTorch's default ignore_index
@@ -85,9 +86,9 @@ class SampleLosses:
         """Return the losses [B]."""
         try:
             losses_B = self.compute_each(outputs, targets)
-        except torch.OutOfMemoryError:
-            raise
         except FAILURES as error:
+            if is_out_of_memory(error):
+                raise
             raise UsageError(f"the loss fails on the outputs and targets: {in_short(error)}") from error
         if self.needs_comparison and len(outputs) > 1 and not self.is_separable(outputs.detach(), targets, losses_B):
             self.needs_comparison = False
