@@ -192,7 +192,7 @@ class Derivatives:
             def keep(tensor: Tensor) -> Tensor:
                 storage = tensor.untyped_storage()
                 kept[storage._cdata] = storage.nbytes() // tensor.element_size()
-                return tensor
+                return tensor.detach()  # the tensor itself would form a cycle with its graph, which is never freed
 
             inputs = samples.plain(torch.zeros(1, dtype=torch.long, device=samples.targets_n.device))[0]
             with torch.autograd.graph.saved_tensors_hooks(keep, lambda tensor: tensor):

@@ -1,11 +1,13 @@
 """Hessian-vector products in forward mode: for every network what the double backward gives, or not used."""
 
+import gc
 import warnings
 
 import pytest
 import torch
 from torch import nn
 from torch.autograd import forward_ad
+from torch.multiprocessing.reductions import StorageWeakRef
 from torch.nn.utils.parametrizations import weight_norm
 
 from decentralized.attribution.method import score_samples
@@ -197,3 +199,13 @@ def test_pytorch_does_not_warn_of_its_own_scripts(monkeypatch, recwarn, advice):
     with derivatives.enter_dual_level():
         derivatives._load_forward_rules.cache_clear()  # since the real rules were not loaded
     assert [str(warning.message) for warning in recwarn] == ["something else"]
+
+
+@pytest.mark.parametrize("method", ["dice", "delete", "cascade"])
+def test_a_released_run_frees_the_memory_of_its_parameters(method):
+    run = recorded(digits_job(load_model("mlp", 10, SHAPE, seed=0).double(), num_workers=2, max_train=40))
+    score_samples(method, run)
+    storages = [StorageWeakRef(rows.untyped_storage()) for rows in (run.fleet.rows_RD, run.fleet.spare())]
+    run.release()
+    gc.collect()
+    assert all(storage.expired() for storage in storages)
