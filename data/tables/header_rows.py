@@ -13,8 +13,9 @@ from __future__ import annotations
 
 import re
 from collections import Counter
-from collections.abc import Collection, Sequence
+from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass
+from typing import TypeVar
 
 import numpy as np
 import pandas as pd
@@ -22,6 +23,9 @@ import pandas as pd
 from decentralized.data.tables.cell_values import times
 from decentralized.data.tables.notation import NO_NUMBER, parse_amounts
 from decentralized.data.tables.table_files import SAMPLE, Table, one_line, plain_name
+from decentralized.utils.process.command import compute_once
+
+T = TypeVar("T")
 
 # What survey tools write below a question that has no options: SurveyMonkey the words, Qualtrics the JSON.
 IMPORT_ID = re.compile(r"""\{["']ImportId["']:.*""")
@@ -75,6 +79,11 @@ def join_header_rows(table: Table, row: int, has_names: bool, wanted: Collection
     return None
 
 
+def judge_once(question: str, names: Sequence[object], below: pd.DataFrame, judge: Callable[[], T]) -> T:
+    """Answer a question on the upper cells of a table once in a command. The recognition and the readers all ask."""
+    return compute_once(question, (list(names), below.to_numpy().tolist()), judge)
+
+
 def read_names(cells: pd.DataFrame, row: int) -> list[str]:
     """Return the cells of a row as names."""
     return [one_line(cell) for cell in cells.iloc[row]]
@@ -119,7 +128,11 @@ def are_header_rows(
     """Return whether the row below the titles is a second row of names, judged by the rows of data in ``body``."""
     spanned = _find_spanned_columns(titles, subtitles)
     filled = [k for k, subtitle in enumerate(subtitles) if subtitle.lower() not in NO_NUMBER][:SAMPLE]
-    signs = [judge_cell(subtitles[k], titles[k], body.iloc[:, k], is_spanned=k in spanned) for k in filled]
+
+    def judge_cells() -> list[int]:
+        return [judge_cell(subtitles[k], titles[k], body.iloc[:, k], is_spanned=k in spanned) for k in filled]
+
+    signs = judge_once("subtitles", [titles, subtitles], body, judge_cells)
     name_count = sum(sign > IN_DOUBT for sign in signs)
     if not filled or 10 * signs.count(LIKE_DATA) > name_count:
         return False

@@ -13,7 +13,7 @@ import numpy as np
 import pandas as pd
 
 from decentralized.data.tables.cell_values import times
-from decentralized.data.tables.header_rows import MOSTLY as MOSTLY, Header, join_header_rows, read_names
+from decentralized.data.tables.header_rows import MOSTLY as MOSTLY, Header, join_header_rows, judge_once, read_names
 from decentralized.data.tables.notation import NO_NUMBER, parse_amounts
 from decentralized.data.tables.table_files import SAMPLE, Table, one_line, plain_name, shortened
 from decentralized.utils.errors import UsageError
@@ -111,8 +111,7 @@ def _has_only_units(table: Table, header: Header, is_new: bool) -> bool:
     if header.last > header.first + 1 or header.names != list(map(one_line, table.cells.iloc[header.first])):
         return False
     cells = table.cells.iloc[header.last : header.last + SAMPLE]
-    numeric = [name for name in cells.columns[:SAMPLE] if _is_numeric(cells[name])]
-    return len(cells) >= 3 and _has_units(cells, numeric, is_new)
+    return len(cells) >= 3 and _has_units(cells, _list_numeric(cells), is_new)
 
 
 def find_header(upper: pd.DataFrame, wanted: Collection[str] = ()) -> tuple[int, bool]:
@@ -165,6 +164,10 @@ def names_columns(row: pd.Series, below: pd.DataFrame) -> bool:
     """Return whether a row holds the names of the columns ``below`` it, and not data.
 
     It does if its numbers form an axis, as years do, or if its cells on the whole differ from those below them."""
+    return judge_once("names", row.tolist(), below, lambda: _looks_like_names(row, below))
+
+
+def _looks_like_names(row: pd.Series, below: pd.DataFrame) -> bool:
     numbers_K = parse_amounts(row.astype(object)).by_mark["."]
     if _is_axis(numbers_K, below):
         return True
@@ -224,7 +227,7 @@ def leave_out_summaries(table: Table, is_new: bool = False) -> Table:
     cells = table.cells
     if len(cells) < 3 or cells.shape[1] < 2:
         return table
-    numeric = [name for name in cells.columns[:SAMPLE] if _is_numeric(cells[name])]
+    numeric = _list_numeric(cells)
     repeated = np.flatnonzero(cells.iloc[:, -1].to_numpy() == cells.columns[-1])
     found: dict[str, list[int]] = {
         "the names again": [int(row) for row in repeated if (cells.iloc[row, 1:] == cells.columns[1:]).all()],
@@ -244,6 +247,12 @@ def leave_out_summaries(table: Table, is_new: bool = False) -> Table:
         return table
     kept = cells[is_kept_R].reset_index(drop=True)
     return replace(table, cells=kept, line_R=table.line_R[is_kept_R], notes=tuple(notes))
+
+
+def _list_numeric(cells: pd.DataFrame) -> list[str]:
+    names = list(cells.columns[:SAMPLE])
+    upper = cells.iloc[:SAMPLE]
+    return judge_once("numeric columns", names, upper, lambda: [name for name in names if _is_numeric(upper[name])])
 
 
 def _is_numeric(column: pd.Series) -> bool:

@@ -168,7 +168,9 @@ def shortened(text: str) -> str:
 
 def one_line(text: str) -> str:
     """A name as pages, tables and terminals can show it: on one line, without control characters."""
-    return " ".join("".join(letter for letter in text if letter.isprintable() or letter.isspace()).split())
+    if not text.isprintable():
+        text = "".join(letter for letter in text if letter.isprintable() or letter.isspace())
+    return " ".join(text.split())
 
 
 def plain_name(name: str) -> str:

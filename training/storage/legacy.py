@@ -36,12 +36,9 @@ def use_stored_defaults(config: C, given: Given, find_folder: Callable[[C], Path
     ``find_folder`` returns the folder of a configuration."""
     if config.config or config.rules or (config.overwrite and getattr(config, "stage", 1) == 1):
         return config  # (with --stage 2, --overwrite leaves the run alone)
-    results = Path(config.results_dir)
-    if not getattr(config, "stage1_dir", None) and not (results.is_dir() and any(results.iterdir())):
-        return config  # there are no runs
     flags = as_flags(type(config), given)
-    table_runs = list(results.glob("table*_mlp_table_*"))
-    for rules in range(FORMAT - 1, 1, -1):
+    table_runs = list(Path(config.results_dir).glob("table*_mlp_table_*"))
+    for rules in list_older_formats(config, find_folder(config)):
         try:
             with contextlib.redirect_stderr(io.StringIO()):  # what an older version took the data for is no news
                 older = make_config(type(config), {**flags, "rules": rules}, varied=True)
@@ -62,6 +59,17 @@ def use_stored_defaults(config: C, given: Given, find_folder: Callable[[C], Path
         if begun:
             return older
     return config
+
+
+def list_older_formats(config: Config, folder: Path) -> list[int]:
+    """List the older formats of the stored runs that a command may mean, the newest first. ``folder``: its own today.
+    Other defaults change the name of a run, but not the seed at its end."""
+    folders = [folder]
+    if not (config.run_name or getattr(config, "stage1_dir", None)):
+        _, *application = folder.relative_to(config.results_dir).parts
+        folders = [run.joinpath(*application) for run in Path(config.results_dir).glob(f"*_seed{config.seed}")]
+    formats = {rules_begun(candidate, config) for candidate in folders}
+    return sorted((rules for rules in formats if rules and rules < FORMAT), reverse=True)
 
 
 def check_first_format(run_dir: Path, job: Job) -> None:
