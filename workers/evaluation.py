@@ -111,8 +111,8 @@ def _evaluate(
     def run(chunk: list[int], piece: Tensor) -> Tensor:
         inputs, targets_B = samples.plain(piece)
         rows_nD = rows_RD[chunk[0] : chunk[-1] + 1]
-        leaves = [leaf.detach() for leaf in engine.leaves(rows_nD)]
-        outputs_nBC = engine.outputs(leaves, rows_nD, inputs.expand(len(chunk), *inputs.shape), train=False)
+        parameters = engine.plain_views(engine.layout.parameters, rows_nD)
+        outputs_nBC = engine.outputs(parameters, rows_nD, inputs.expand(len(chunk), *inputs.shape), train=False)
         return reduce(outputs_nBC, targets_B.expand(len(chunk), *targets_B.shape))
 
     def run_all(size: int) -> list[Tensor]:

@@ -152,14 +152,15 @@ def descend(
     if optimizer.counts:
         steps_n1 += 1
     if not engine.batched:
-        parameters = [leaf.detach() for leaf in leaves]
+        parameters = [leaf.data for leaf in leaves]
         like = zip(gradients, parameters, strict=True)
         lying = [g if g.stride() == p.stride() else torch.empty_like(p).copy_(g) for g, p in like]
         if drift_nP is not None:
             lying = torch._foreach_add(lying, engine.views(layout.parameters, drift_nP))
         steps = [steps_n1[0, 0].float()] * len(parameters) if optimizer.counts else []
         optimizer, lr = weigh_step(optimizer, lr, weights_n[0] if weights_n else 1)
-        optimizer.update(parameters, lying, [engine.views(entries or layout.parameters, m) for m in moments], steps, lr)
+        moment_views = [engine.plain_views(entries or layout.parameters, m) for m in moments]
+        optimizer.update(parameters, lying, moment_views, steps, lr)
         return
     gradient_nP = layout.unfilled(moments[0])
     for entry, gradient in zip(layout.parameters, gradients, strict=True):

@@ -235,8 +235,8 @@ class Fleet:
 
     def batch(self, rows: list[int], ids_NB: Tensor, keys_NB: Tensor | None) -> Batch:
         """The batch of a chunk, as the schedule says."""
-        rows_n = torch.tensor(rows)
-        workers_n = self.owned.start + rows_n % len(self.owned)
+        workers = [self.owned[row % len(self.owned)] for row in rows]
+        workers_n = slice(workers[0], workers[0] + 1) if len(rows) == 1 else torch.tensor(workers)  # a slice is quicker
         sizes_n = self.batches.sizes_N[workers_n]
         drawn_n = (ids_NB[workers_n] != PADDING).sum(1) if self.batches.poisson else sizes_n
         size = max(1, self.batch_width(drawn_n))  # of an empty draw padding is left
@@ -252,7 +252,7 @@ class Fleet:
         if self._all_count:
             weights_nB = torch.ones(ids_nB.shape, dtype=self.dtype, device=self.device)
         else:
-            replicas_n = send(rows_n // self.num_workers, self.device)
+            replicas_n = send(torch.tensor(rows) // self.num_workers, self.device)
             weights_nB = self.weights_Mn[replicas_n[:, None], ids_nB]
         if padded is not None:
             weights_nB = weights_nB.masked_fill(padded, 0.0)

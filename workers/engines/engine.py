@@ -21,7 +21,7 @@ import contextlib
 import copy
 import threading
 from collections.abc import Callable, Hashable, Iterator, Sequence
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import FIRST_EXCEPTION, ThreadPoolExecutor, wait
 from dataclasses import dataclass, field
 from typing import TypeVar
 
@@ -173,7 +173,15 @@ class Engine:
 
     def map(self, function: Callable[..., R], *arguments: Sequence) -> list[R]:
         """``[function(*a) for a in zip(*arguments)]`` on the pool, in order."""
-        return list(self.each(function, *arguments))
+        if self._pool is None:
+            return list(map(function, *arguments))
+        futures = [self._pool.submit(function, *one) for one in zip(*arguments, strict=False)]
+        try:
+            wait(futures, return_when=FIRST_EXCEPTION)  # waking for each result would take the GIL from the workers
+            return [future.result() for future in futures]
+        finally:
+            for future in futures:
+                future.cancel()
 
     def each(self, function: Callable[..., R], *arguments: Sequence) -> Iterator[R]:
         """The same, each result as soon as it and those before it are there."""
@@ -197,6 +205,15 @@ class Engine:
         momentum or of a direction [n, P] will do for parameters."""
         rows = rows_nD if self.batched else rows_nD[0]
         return [entry.view(rows) for entry in entries]
+
+    def plain_views(self, entries: Sequence[Entry], rows_nD: Tensor) -> list[Tensor]:
+        """:meth:`views` that autograd does not connect with the rows, by one operator each. Every operator hands the
+        GIL to another thread, which costs a small network more than the operator."""
+        rows_nD = rows_nD.data
+        if rows_nD.stride(1) != 1 or self.batched:
+            return self.views(entries, rows_nD)
+        start = rows_nD.storage_offset()
+        return [rows_nD.as_strided(entry.shape, entry.strides, start + entry.offset) for entry in entries]
 
     @property
     def draws(self) -> bool:
@@ -223,7 +240,7 @@ class Engine:
     def leaves(self, rows_nD: Tensor) -> list[Tensor]:
         """The chunk's parameters as :meth:`views` that require gradients. ``.data`` on purpose: the version
         counter of the matrix would count the other threads' updates of other rows as modifications of ours."""
-        return [view.data.requires_grad_() for view in self.views(self.layout.parameters, rows_nD)]
+        return [view.data.requires_grad_() for view in self.plain_views(self.layout.parameters, rows_nD)]
 
     def call(self, tensors: dict[str, Tensor], inputs: Tensor, train: bool) -> Tensor:
         """Outputs of ONE worker: a pure function of its named tensors, except that BatchNorm updates
@@ -247,7 +264,8 @@ class Engine:
         buffers of ``rows_nD``, which training-mode BatchNorm updates (``.data`` as in :meth:`leaves`)."""
         names = [e.name for e in self.layout.parameters]
         if not self.batched:
-            buffers = {e.name: e.view(rows_nD[0]).data for e in self.layout.buffers}
+            views = self.plain_views(self.layout.buffers, rows_nD)
+            buffers = {e.name: view.data for e, view in zip(self.layout.buffers, views, strict=True)}
             return self.call({**dict(zip(names, parameters, strict=True)), **buffers}, inputs_nB[0], train)[None]
         # vmap writes through dense tensors only, so BatchNorm works on copies that are written back.
         buffers = {e.name: e.view(rows_nD).data.contiguous() for e in self.layout.buffers}

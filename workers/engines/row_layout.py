@@ -45,6 +45,11 @@ class Entry:
     def numel(self) -> int:
         return self.shape.numel()
 
+    @cached_property
+    def strides(self) -> tuple[int, ...]:
+        """Return the strides of the tensor within a contiguous row."""
+        return self.view(torch.empty(self.offset + self.numel, device="meta")).stride()
+
     def view(self, rows: Tensor) -> Tensor:
         """The tensor as a view: ``rows`` [D] gives ``shape``, [n, D] gives [n, *shape]."""
         flat = rows.narrow(-1, self.offset, self.numel)
