@@ -129,6 +129,7 @@ def pytest_runtest_protocol(item):
             patch.setattr("decentralized.training.personal.all_owners.is_made_unasked", lambda _: False)
         if not item.get_closest_marker("pixels") and not item.get_closest_marker("browser"):
             patch.setattr("matplotlib.figure.Figure.savefig", save_blank_picture)
+            patch.setattr("decentralized.visualization.drawing.style.write_png", save_blank_picture)
             patch.setattr("decentralized.visualization.drawing.style.add_fonts", lambda figure: None)
         if item.path.name != "test_label_noise.py":
             patch.setattr("decentralized.training.labels.label_noise.choose_noise", recall_noise)

@@ -12,16 +12,18 @@ import textwrap
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
-from typing import Any, ParamSpec
+from typing import IO, Any, ParamSpec
 
 import matplotlib
 import numpy as np
 from matplotlib.axes import Axes
 from matplotlib.axis import Axis
+from matplotlib.backends.backend_agg import FigureCanvasAgg
 from matplotlib.collections import LineCollection
 from matplotlib.figure import Figure
 from matplotlib.patches import FancyArrowPatch
 from matplotlib.ticker import LogLocator, MaxNLocator, NullFormatter, ScalarFormatter
+from PIL import Image
 
 from decentralized.utils.registry import INFLUENCE
 from decentralized.utils.stored.run_files import PathLike, write_atomically
@@ -146,8 +148,25 @@ def save(figure: Figure, path: PathLike) -> Path:
             matplotlib.rcParams.update(VECTOR)
         if kind == "pdf" and has_postscript_font(figure):
             matplotlib.rcParams["pdf.fonttype"] = 3
-        write_atomically(path, lambda file: figure.savefig(file, format=kind, **FORMATS[kind]))
+        write = write_png if kind == "png" else functools.partial(type(figure).savefig, format=kind, **FORMATS[kind])
+        write_atomically(path, lambda file: write(figure, file))
     return path
+
+
+def write_png(figure: Figure, file: IO[bytes]) -> None:
+    """Lay a figure out and draw it in one pass. ``savefig`` makes two, and compresses an alpha channel of ones."""
+    own_canvas, own_dpi = figure.canvas, figure.dpi
+    try:
+        canvas = FigureCanvasAgg(figure)
+        figure.set_dpi(DPI)
+        canvas.draw()
+        image = Image.fromarray(np.asarray(canvas.buffer_rgba()))
+    finally:
+        figure.set_dpi(own_dpi)
+        figure.set_canvas(own_canvas)
+    if image.getchannel("A").getextrema() == (255, 255):
+        image = image.convert("RGB")
+    image.save(file, "png", dpi=(DPI, DPI), **FORMATS["png"]["pil_kwargs"])
 
 
 def category(k: int) -> dict[str, str]:
