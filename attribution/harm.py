@@ -121,6 +121,7 @@ def find_harmful_samples(
     is_counted_m: Array | None = None,
     is_tested_m: Array | None = None,
     team: Team | None = None,
+    curvature: Curvature | None = None,
 ) -> HarmTest:
     """Return which training samples harm the cross-entropy of the validation samples, and which help it.
 
@@ -132,6 +133,7 @@ def find_harmful_samples(
     - ``is_counted_m``: false for the samples that had no weight in the training.
     - ``is_tested_m``: the samples that may be marked (default: those of the classes in the validation set).
     - ``team``: adds sums across owners, who must all call this function.
+    - ``curvature``: of the training loss, if it is fitted already.
 
     The test is a heuristic. If it finds nothing, the labels may still be wrong. It needs about 150 validation samples
     with right labels, drawn at random from the same data: samples of another kind make right labels look harmful.
@@ -163,7 +165,7 @@ def find_harmful_samples(
     residuals_vC = compute_residuals(layer_CA, inputs_vA, labels_v, weights_C)
     members = (folds.own_v.to(layer_CA.device) == fold for fold in range(folds.G))
     gradients = team.add_gradients(residuals_vC[is_in_v].T @ inputs_vA[is_in_v] for is_in_v in members)
-    curvature = team.fit_curvature(layer_CA, inputs_mA, weights_C[labels_m])
+    curvature = curvature or team.fit_curvature(layer_CA, inputs_mA, weights_C[labels_m])
     influences_mG = measure_fold_influences(curvature, gradients, inputs_mA, residuals_mC)
     return examine_influences(influences_mG, folds.samples, is_tested_m, is_counted_m, team)
 

@@ -12,7 +12,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import AbstractContextManager
 from dataclasses import dataclass, field
-from typing import Protocol, runtime_checkable
+from typing import Any, Protocol, runtime_checkable
 
 from scipy import sparse
 from torch import Tensor, nn
@@ -102,6 +102,7 @@ class LastLayer:
     train_weights: Tensor | None = None
     val_weights: Tensor | None = None
     has_own_loss: bool = False
+    fits: dict[str, Any] = field(default_factory=dict)  # to the training samples; all readers of one model share them
 
 
 @dataclass

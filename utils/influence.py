@@ -35,7 +35,7 @@ from decentralized.attribution import if_variants
 from decentralized.attribution.adjoint import Adjoint, backpropagate_step, compute_gradient_adjoint
 from decentralized.attribution.if_variants import ConvergenceWarning
 from decentralized.attribution.method import Limits, Memory, Method, Options, compute_objective, weigh_workers
-from decentralized.attribution.trajectory import SamplingTrajectory, Trajectory
+from decentralized.attribution.trajectory import LastLayer, SamplingTrajectory, Trajectory
 from decentralized.former_names import forward_names
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.progress import Progress
@@ -68,6 +68,7 @@ def score_by_last_layer(trajectory: Trajectory, options: Options, progress: Prog
             layer.head, layer.train_features, layer.train_targets, layer.val_features, layer.val_targets,
             train_weights_n=layer.train_weights, val_weights_v=layer.val_weights,
             residuals=(layer.train_residuals, layer.val_residuals) if layer.has_own_loss else None,
+            curvature=load_curvature(layer),
         )  # fmt: skip
     else:
         found_n = if_variants.score_with_gauss_newton(layer)
@@ -109,6 +110,7 @@ def score_with_ekfac(
     train_weights_n: Tensor | None = None,
     val_weights_v: Tensor | None = None,
     residuals: tuple[Tensor, Tensor] | None = None,
+    curvature: Curvature | None = None,
 ) -> Tensor:
     """Return the influence of each training sample on the mean validation cross-entropy: [n], float64.
 
@@ -117,7 +119,7 @@ def score_with_ekfac(
     scores by rounding only. ``regularization`` is delta, added to every eigenvalue of G; the default is
     0.1 times their mean, which adapts to the scale of the features. For a layer trained to convergence
     with weight decay, that decay is the natural delta. ``weights``: of the samples' losses (default: 1).
-    ``residuals``: the derivatives [n, C] and [v, C] of another loss, with its weights.
+    ``residuals``: the derivatives [n, C] and [v, C] of another loss, with its weights. ``curvature``: if it is known.
 
     Neither ``head`` nor a global random generator is changed or read. Raises :class:`UsageError` for data that do not
     fit the layer, a bad setting, and features or weights that are not finite."""
@@ -129,7 +131,8 @@ def score_with_ekfac(
     weights_v = torch.ones(v) if val_weights_v is None else val_weights_v
 
     # 1. The eigenvectors Q, and the damped diagonal of G in their basis.
-    Q_CC, Q_AA, damped_CA = fit_curvature(layer_CA, train_features_nF, weights_n, regularization, batch_size)
+    curvature = curvature or fit_curvature(layer_CA, train_features_nF, weights_n, regularization, batch_size)
+    Q_CC, Q_AA, damped_CA = curvature
 
     def read_gradients(part: int) -> Iterator[tuple[Tensor, Tensor]]:
         """Yield a [B, A] and the weighted r [B, C] of the training (0) or the validation samples (1)."""
@@ -172,6 +175,17 @@ def fit_curvature(
     Q_CC, Q_AA = (torch.linalg.eigh(factor / n)[1] for factor in sum_factors(layer_CA, batches()))
     d_CA = sum_diagonal(Q_CC, Q_AA, batches()) / n
     return damp_curvature(Q_CC, Q_AA, d_CA, delta)
+
+
+def load_curvature(layer: LastLayer) -> Curvature:
+    """Return the curvature of a run's last layer. The scores and the test of harm share one fit."""
+    if "ekfac" not in layer.fits:
+        parts = (layer.train_features, layer.train_targets), (layer.val_features, layer.val_targets)
+        if_variants.check_inputs(layer.head, *parts, batch_size=1, regularization=None)
+        weights_n = torch.ones(len(layer.train_targets)) if layer.train_weights is None else layer.train_weights
+        curvature = fit_curvature(join_parameters(layer.head), layer.train_features, weights_n)
+        layer.fits["ekfac"] = [part.cpu() for part in curvature]  # stage 2 needs the GPU's memory
+    return Curvature(*(part.to(layer.head.weight.device) for part in layer.fits["ekfac"]))
 
 
 def sum_factors(layer_CA: Tensor, batches: Iterator[tuple[Tensor, Tensor, Tensor]]) -> tuple[Tensor, Tensor]:

@@ -381,6 +381,13 @@ def get_reader_name(name: object) -> str:
     return re.sub(r"^(table|text|imagefolder|audiofolder|timeseries)-[0-9a-f]{6}$", r"\1", str(name))
 
 
+def is_published_data(name: str) -> bool:
+    """Return whether a data set is built in with its labels, and not a reader of the user's own data."""
+    reader = DATASETS.get(name)
+    is_built_in = isinstance(reader, str) and reader.startswith("decentralized.")
+    return is_built_in and name not in ("imagefolder", "audiofolder", "table", "text", "timeseries")
+
+
 def is_table_data(name: object) -> bool:
     """Return whether a data set is a table to learn from: files, or a DataFrame, whose name ends with its digest."""
     return get_reader_name(name) == "table"

@@ -21,7 +21,7 @@ from decentralized.training.scoring.score_cache import load_fold_influences, loc
 from decentralized.training.scoring.stage1 import Stage1
 from decentralized.utils.digest import digest_json, digest_tensors
 from decentralized.utils.errors import UsageError
-from decentralized.utils.influence import join_parameters
+from decentralized.utils.influence import join_parameters, load_curvature
 from decentralized.utils.process.progress import say_once
 from decentralized.utils.registry import DIFFICULTIES, Share, get_selection_entry, is_baseline
 from decentralized.utils.stored.folder_reader import RunFolder
@@ -97,6 +97,7 @@ def examine_run(stage1: Stage1) -> HarmTest:
         residuals_mC=layer.train_residuals,
         is_counted_m=is_counted,
         team=harm.Team(job.seed_of_folds, harm.FOLDS_OF_WIDE_LAYER if is_wide else harm.MOST_FOLDS),
+        curvature=load_curvature(layer) if layer.head.out_features > 1 else None,
     )
     return HarmTest(result.is_found, *(values[is_counted] for values in result[1:]))
 

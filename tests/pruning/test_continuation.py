@@ -150,6 +150,12 @@ def test_each_model_reads_a_sample_once_while_samples_are_chosen(tmp_path, monke
         assert readings[int(ids[-1])] == len(choose_rounds(stage1.summary["rounds"]))
 
 
+def test_the_controls_weight_the_workers_as_stage_2_does(tmp_path):
+    run = prune(tmp_path, *HALF, *CONTINUE, "--prune_scope", "global")
+    weights = [load(stage / "config.json")["config"]["worker_weights"] for stage in sorted(run.glob("stage*"))]
+    assert weights[0] != "samples" and weights[1:] == ["samples"] * 3
+
+
 @pytest.mark.slow
 def test_it_beats_both_controls_and_a_long_retraining_names_the_flag(tmp_path, capsys, monkeypatch):
     monkeypatch.setattr(continuation, "LONG_SECONDS", 0)

@@ -35,6 +35,7 @@ DRAWS = 5  # of the folds; with one, chance moves the accuracy of a correction b
 MOST_DRAWN_LOGITS = 25_000  # many checked samples or classes get fewer draws
 STEPS = 40  # for each penalty, from the solution of the one before
 MOST_DIRECTIONS = 512
+VECTOR_FLOATS = 16
 TOLERANCE = 2.0  # of the summed held-out loss: a candidate that is worse by so much gets 1/e of the weight
 HOPELESS = 5 * TOLERANCE  # smaller penalties are not tried once the loss has risen by so much
 STRENGTHS = (1.0, 3.0, 10.0, 30.0, 100.0, 300.0, 1000.0)  # in samples, of the prior that all mistakes are alike
@@ -253,7 +254,7 @@ def fit_path(
     for penalty in PENALTIES:
         ahead_RBC = changes_RBC
         for step in range(STEPS):
-            errors_vBC = (compute_logits(ahead_RBC).softmax(2) - targets_v1C) * counted_vB1
+            errors_vBC = (compute_softmax(compute_logits(ahead_RBC)) - targets_v1C) * counted_vB1
             gradient_RBC = (design_vR.T @ errors_vBC.flatten(1)).view(R, B, C) + penalty * ahead_RBC
             last_RBC, changes_RBC = changes_RBC, ahead_RBC - gradient_RBC / (curvature_R11 + penalty)
             ahead_RBC = changes_RBC + step / (step + 3) * (changes_RBC - last_RBC)
@@ -264,6 +265,13 @@ def fit_path(
         lowest = min(lowest, loss)
         if loss > lowest + HOPELESS:
             return
+
+
+def compute_softmax(logits_vBC: Tensor) -> Tensor:
+    """Return the probabilities [v, B, C]. Along a last axis that fills no vector register, PyTorch is slow."""
+    if logits_vBC.shape[2] >= VECTOR_FLOATS:
+        return logits_vBC.softmax(2)
+    return logits_vBC.permute(2, 0, 1).contiguous().softmax(0).permute(1, 2, 0)
 
 
 # ---- the cheap label ------------------------------------------------------------------------------------------------

@@ -64,7 +64,13 @@ def judge_in_two_fits(run: CheckedRun) -> tuple[SampleRecord, SampleRecord]:
     if can_refit(job) and not is_solved:  # test labels are checked, and enter no fit
         whole = judge_together(run, True, outputs_SmC)
         return whole, whole
-    learned, whole = (judge_together(run, has_test, outputs_SmC) for has_test in (False, True))
+    learned = judge_together(run, False, outputs_SmC)
+    return learned, add_test_verdicts(learned, outputs_SmC)
+
+
+def add_test_verdicts(learned: SampleRecord, outputs_SmC: np.ndarray | None = None) -> SampleRecord:
+    """Return a check of the training and validation labels, with rows for the test labels."""
+    whole = judge_together(learned.run, True, outputs_SmC)
     joined = {
         name: np.concatenate([values_m, getattr(whole.judgement, name)[len(values_m) :]])
         for name, values_m in vars(learned.judgement).items()
@@ -73,7 +79,7 @@ def judge_in_two_fits(run: CheckedRun) -> tuple[SampleRecord, SampleRecord]:
     judgement = dataclasses.replace(learned.judgement, **joined)  # type: ignore[arg-type]
     if whole.margin_m is not None:
         whole.margin_m[: len(learned.ids_m)] = learned.margin_m
-    return learned, dataclasses.replace(whole, judgement=judgement, wrong_counts=learned.wrong_counts)
+    return dataclasses.replace(whole, judgement=judgement, wrong_counts=learned.wrong_counts)
 
 
 def judge_together(

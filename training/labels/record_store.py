@@ -19,13 +19,14 @@ import torch
 from decentralized.attribution.harm import Harm
 from decentralized.training.labels import legacy
 from decentralized.training.labels.checked_run import prepare_check
-from decentralized.training.labels.label_check import check_labels, list_samples
+from decentralized.training.labels.label_check import add_test_verdicts, check_labels, list_samples
 from decentralized.training.labels.label_listing import describe_counts, describe_rules
 from decentralized.training.labels.label_noise import Judgement
 from decentralized.training.labels.misfiled_batches import Batch
-from decentralized.training.labels.sample_record import SampleRecord, WrongCounts
+from decentralized.training.labels.sample_record import TEST, SampleRecord, WrongCounts
 from decentralized.training.scoring.stage1 import FinishedRun, Stage1
 from decentralized.utils.errors import UsageError
+from decentralized.utils.registry import is_published_data
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_files import write_json
 from decentralized.utils.stored.tensor_files import read_tensors, write_tensors
@@ -43,10 +44,15 @@ def load_record(run: Run, is_pruning: bool = False) -> SampleRecord:
     failures: list[str] = run.job.once("failed label checks", list)  # not stored: the next command may have more memory
     if is_pruning and failures:
         return replace(record, failure=failures[0])
-    if record.has_check:
+    if record.has_check and (is_pruning or TEST in record.part_m):
         return record
     try:
-        check = check_labels(run) if has_one_check else legacy.check_as_format_12(run)
+        if record.has_check:
+            check = add_test_verdicts(record)
+        elif has_one_check:
+            check = check_labels(run, has_test=not is_pruning or gives_test_labels_back(run))
+        else:
+            check = legacy.check_as_format_12(run)
     except UsageError as error:
         if not is_pruning:
             raise
@@ -61,12 +67,21 @@ def load_record(run: Run, is_pruning: bool = False) -> SampleRecord:
     return record
 
 
+def gives_test_labels_back(run: Run) -> bool:
+    """Return whether a pruning shows verdicts on test labels, which cost a second fit and select nothing. It does in
+    the cleaned.csv of the user's own data."""
+    return not (run.job.execution.rules.has_deferred_test_labels and is_published_data(run.config.dataset_name))
+
+
 def read_record(run: Run, has_old_check: bool = True) -> SampleRecord:
     """Return what is stored of the record, and compute nothing. ``has_old_check``: prefer the check by which an older
     version has pruned, although it lacks the model's probabilities."""
     parts = read_parts(run)
+    has_test = run.job.execution.rules.has_one_label_check
+    if "judgement" in parts:
+        has_test = len(parts["judgement"]["is_wrong_m"]) > len(run.job.train_ids) + len(run.job.val_ids)
     record = replace(
-        list_samples(prepare_check(run), has_test=run.job.execution.rules.has_one_label_check),
+        list_samples(prepare_check(run), has_test),
         harm={name.removeprefix("harm by "): Harm(**parts[name]) for name in parts if name.startswith("harm by ")},
         removals=dict(parts["removals"]["reasons"]) if "removals" in parts else None,
     )

@@ -16,6 +16,7 @@
     13 (commit 28be60f)
     14 (commit c759a81)
     15 (commit fd09e5d)
+    16 (not released yet)
 
 What an older version stored opens in every later one, and a run continues by the rules that it began with
 (``Execution.rules``), as does its replay. :class:`Rules` says from which format on a rule holds, and other files ask
@@ -31,7 +32,7 @@ from typing import Any
 
 from decentralized.utils.errors import UsageError
 
-FORMAT = 15
+FORMAT = 16
 
 
 class Since:
@@ -331,6 +332,9 @@ class Rules(int):
     has_three_judging_models = Since(15)
     # kfac damps each input by its own size, and skips a language model's padding; before, it damped all inputs alike
     has_damping_by_column = Since(15)
+
+    # a pruning of a published data set leaves its test labels to check_labels; before, it judged them too
+    has_deferred_test_labels = Since(16)
 
 
 def record_rules(rules: int) -> dict[str, int]:

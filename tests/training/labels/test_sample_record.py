@@ -3,6 +3,7 @@
 import dataclasses
 import re
 import shutil
+from unittest.mock import Mock
 
 import numpy as np
 import pandas as pd
@@ -18,14 +19,17 @@ from decentralized.training.labels.label_check import check_labels
 from decentralized.training.labels.misfiled_batches import Batch
 from decentralized.training.labels.pruning_doubts import load_doubts
 from decentralized.training.labels.record_store import load_record, read_record
-from decentralized.training.labels.sample_record import Rule
+from decentralized.training.labels.sample_record import TEST, Rule
 from decentralized.training.labels.suggested_labels import list_suggestions
 from decentralized.training.scoring.stage1 import open_stage1
+from decentralized.utils import influence
 from decentralized.utils.config.parser import make_config
 from decentralized.utils.config.pruning_flags import PruningConfig
+from decentralized.utils.registry import get_selection_entry
 from decentralized.utils.stored.tensor_files import read_tensors
 from decentralized.visualization.report import write_report
 from tests import ROOT
+from tests.command import prune
 from tests.data.checked.cheap_tables import FLAGS, NAMES, check_rows, make_animals
 
 
@@ -91,7 +95,7 @@ def test_the_stored_record_is_the_computed_one_and_a_damaged_one_is_replaced(run
     batch = Batch(0, 1, np.arange(3), 0.9, np.True_)
     judgement = dataclasses.replace(check.judgement, batches=(batch,), unknown=(2,))
     check = dataclasses.replace(check, judgement=judgement, conflicts=(np.array([4, 7]),))
-    monkeypatch.setattr(record_store, "check_labels", lambda run: check)
+    monkeypatch.setattr(record_store, "check_labels", lambda run, has_test: check)
     next(tmp_path.glob("run/influence/record-*")).write_bytes(b"damaged")
     load_record(run)
     stored = read_record(run)
@@ -130,3 +134,21 @@ def test_test_labels_change_no_margin_of_a_ridge_regression(run_command):
     run_command(f"{PLAIN} --protocol ridge --epochs 1 --stage 1")
     run = open_run("run")
     np.testing.assert_equal(load_record(run).margin_n, check_labels(run, has_test=False).margin_n)
+
+
+def test_a_pruning_of_the_digits_fits_one_curvature_and_leaves_the_test_labels_for_later(tmp_path, monkeypatch):
+    monkeypatch.setattr(influence, "sum_factors", Mock(wraps=influence.sum_factors))
+    run = open_run(prune(tmp_path, "--pruning_algorithm", "if", "--train_ratio", "0.8", "--no-control"))
+    assert influence.sum_factors.call_count == 1
+    assert read_record(run).has_check and TEST not in read_record(run).part_m
+    completed = load_record(run)
+    np.testing.assert_equal(dataclasses.asdict(completed.judgement), dataclasses.asdict(check_labels(run).judgement))
+    assert "if" in completed.harm and TEST in read_record(run).part_m
+
+
+def test_only_a_harmful_sample_is_removed_as_harmful(pruned_run):
+    record = read_record(open_run(pruned_run))
+    ids = record.ids_m[:3]
+    marks = harm.Harm(is_harmful_m=np.array([True, False, False]), is_helpful_m=np.array([False, True, False]))
+    record = record.add_harm("if", ids, marks).add_removals(ids, "if", get_selection_entry("triage"))
+    assert list(record.removals.values()) == ["harmful", "beyond the share", "beyond the share"]
