@@ -19,7 +19,7 @@ from torch import Tensor
 
 from decentralized.data.checked.checked_classes import add_classes
 from decentralized.data.checked.checked_parts import assign_parts, list_given_parts, list_groups
-from decentralized.data.checked.checked_rows import CheckedRow
+from decentralized.data.checked.checked_rows import LEAVE_OUT, CheckedRow
 from decentralized.data.core.arrays import Arrays, Checks, Copies, Owners
 from decentralized.data.core.file_search import listed
 from decentralized.data.corrections.correction_file import BadRow, CorrectionRow
@@ -31,6 +31,7 @@ from decentralized.former_names import forward_names
 from decentralized.utils.errors import UsageError, name_flag
 from decentralized.utils.process.notes import NoteKind, get_kind
 from decentralized.utils.stored.formats import FORMAT, Rules
+from decentralized.utils.wording import count_noun
 
 A = TypeVar("A", bound=Arrays)
 FEW, ADVISED = 100, 200  # checked validation samples
@@ -42,11 +43,14 @@ def apply_checked_rows(data: A, rows: Sequence[CheckedRow], rules: int = FORMAT)
     """Return the data with these checked labels. Raise :class:`UsageError` where a row does not fit them."""
     check_task(data)
     rows_by_place = match_rows(data, rows)
-    names = add_classes(data.task.names, rows)
+    left_out = [place for place, row in rows_by_place.items() if row.is_left_out]
+    rows_by_place = {place: row for place, row in rows_by_place.items() if not row.is_left_out}
+    names = add_classes(data.task.names, [row for row in rows if not row.is_left_out])
     classes = NameIndex(names)
     labels_s = torch.cat([data.targets_n, data.test_targets_m])
     given_s = list_given_parts(data)
     part_s = np.where(given_s == "", "train", "unused").astype(object)
+    part_s[left_out] = LEAVE_OUT
     sources = (*data.sources, *data.test_sources)
     cheap_labels: dict[str, str | None] = {}
     for place, row in rows_by_place.items():
@@ -58,6 +62,8 @@ def apply_checked_rows(data: A, rows: Sequence[CheckedRow], rules: int = FORMAT)
     divided = divide_samples(set_classes(data, names), labels_s, part_s, cheap_labels, Rules(rules))
     new_names = [name for name in divided.task.names if name not in data.task.names]
     notes = [f"only checked samples have the class {listed(new_names, most=5)}"] if new_names else []
+    if left_out:
+        notes.append(f"the sheet leaves out {count_noun(len(left_out), 'sample')}")
     return dataclasses.replace(divided, notes=(*divided.notes, *notes))
 
 
@@ -114,7 +120,7 @@ def match_rows(data: Arrays, rows: Sequence[CheckedRow]) -> dict[int, CheckedRow
                 f"{shortened(row.cheap)}: use the data that were checked, and write your label only under checked."
             )
         first = rows_by_place.setdefault(place, row)
-        if (spell_loosely(first.checked), first.part) != (spell_loosely(row.checked), row.part):
+        if len({(spell_loosely(one.checked), one.part, one.is_left_out) for one in (first, row)}) > 1:
             raise UsageError(f"{row.where}: an earlier row checks {shortened(row.source)} differently: remove one.")
     return rows_by_place
 
@@ -122,7 +128,7 @@ def match_rows(data: Arrays, rows: Sequence[CheckedRow]) -> dict[int, CheckedRow
 def divide_samples(
     data: A, labels_s: Tensor, asked_s: np.ndarray, cheap_labels: Mapping[str, str | None], rules: Rules
 ) -> A:
-    """Return the data in their parts. ``asked_s``: train, val, test, unused, or '' for either val or test."""
+    """Return the data in their parts. ``asked_s``: train, val, test, unused, leave_out, or '' for val or test."""
     source_s = np.array([*data.sources, *data.test_sources], dtype=object)
     name_s = np.array(data.task.names, dtype=object)[labels_s.numpy()]
     is_checked_s = np.array([source in cheap_labels for source in source_s])
@@ -157,7 +163,7 @@ def divide_samples(
         test_targets_m=labels_s[place_m],
         val_n=torch.from_numpy(part_s == "val")[place_n],
         notes=(*reader_notes, say_checked_counts(Counter(part_s[is_checked_s])), *part_notes),
-        checks=Checks(cheap_labels, torch.cat([place_n, place_m]), unused),
+        checks=Checks(cheap_labels, torch.cat([place_n, place_m]), unused, tuple(source_s[part_s == LEAVE_OUT])),
     )
 
 

@@ -36,6 +36,7 @@ class CheckedLabels:
     table_rows: frozenset[str]
     missing: tuple[str, ...] = ()
     has_table: bool = False  # the samples are the rows of a file
+    left_out: tuple[CheckedRow, ...] = ()
 
     @property
     def read_options(self) -> dict[str, Any]:
@@ -51,14 +52,19 @@ class CheckedLabels:
         """Return the data with the checked samples in their parts."""
         config = self.config
         if self.rows is None:
-            is_published = isinstance(DATASETS.get(config.dataset_name), str) and config.dataset_name not in OF_USERS
-            is_simulated = bool(config.flip_labels or config.worker_flips or config.bad_data)
-            return trust_held_out_sets(data, has_true_labels=is_published or is_simulated, rules=config.rules_in_force)
+            return trust_held_out_sets(data, has_true_labels(config), config.rules_in_force)
         unread = self.table_rows - {*data.sources, *data.test_sources}  # such as an empty text
         dropped = [row.source for row in self.rows if row.source in unread]
         skipped = say_skipped(dropped, "checked, but no sample", "checked rows that are no samples")
         data = replace(data, skipped=(*data.skipped, *skipped))
-        return apply_checked_rows(data, [row for row in self.rows if row.source not in unread], config.rules_in_force)
+        rows = [row for row in (*self.rows, *self.left_out) if row.source not in unread]
+        return apply_checked_rows(data, rows, config.rules_in_force)
+
+
+def has_true_labels(config: Config) -> bool:
+    """Return whether a drawn validation set is right: the data are published, or their wrong labels are simulated."""
+    is_published = isinstance(DATASETS.get(config.dataset_name), str) and config.dataset_name not in OF_USERS
+    return is_published or bool(config.flip_labels or config.worker_flips or config.bad_data)
 
 
 def read_with_checks(config: Config, read: Callable[[dict[str, Any]], A]) -> A:
@@ -94,18 +100,21 @@ def read_checked_labels(config: Config) -> CheckedLabels:
     column = find_checked_column(name, table)
     rows = _read_rows(name, table, column, options)
     if table and rows:  # they tell abstentions from classes, so the cheap labels are settled again
-        classes = [row.checked for row in rows]
+        classes = [row.checked for row in rows if not row.is_left_out]
         table = table.annotate(replace(options, checked_column=column, checked_classes=classes))
         rows = _read_rows(name, table, column, options)
     table_rows = frozenset(table.cells.index if table else ())
-    return CheckedLabels(config, rows, column, table_rows, _list_missing_words(options), has_table=table is not None)
+    left_out = tuple(row for row in rows or () if row.is_left_out)
+    rows = rows and [row for row in rows if not row.is_left_out]
+    missing = _list_missing_words(options)
+    return CheckedLabels(config, rows, column, table_rows, missing, has_table=table is not None, left_out=left_out)
 
 
 def _read_rows(name: str, table: UserTable | None, column: str | None, options: ReadOptions) -> list[CheckedRow] | None:
     is_filled = bool if options.rules.has_shared_label_reading else legacy.is_filled
     if table and column:
         return read_column(table, column, is_filled)
-    return None if name == VAL else read_sheet(name, table, is_filled)
+    return None if name == VAL else read_sheet(name, table, is_filled, options.rules.has_leave_out_in_sheets)
 
 
 def _list_missing_words(options: ReadOptions) -> tuple[str, ...]:

@@ -11,6 +11,7 @@ from pathlib import Path
 from decentralized.data.annotations.voting import LabelRows, LabelRules, has_plain_labels, settle_labels
 from decentralized.data.checked.user_table import UserTable
 from decentralized.data.core.file_search import listed
+from decentralized.data.corrections.correction_file import BadRow, CorrectionRow
 from decentralized.data.corrections.label_cells import NameIndex
 from decentralized.data.labelling.sample_list import PARTS
 from decentralized.data.tables.table_files import long_cells, plain_name, read_table, shortened
@@ -19,6 +20,7 @@ from decentralized.utils.errors import UsageError, name_flag
 
 VAL = "val"  # the word by which the given validation and test sets count as checked
 SHEET_COLUMNS = ("source", "checked", "split", "label")  # a sheet's further columns show the sample
+LEAVE_OUT = "leave_out"  # a further column of a sheet, unless the user's table has one of this name
 LONGEST_SHOWN = 1000  # letters of a text in a sheet
 ROUNDING = 0.01  # relative, of a number that a spreadsheet has saved
 
@@ -35,6 +37,7 @@ class CheckedRow:
     part: str
     cheap: str | None
     shown: Mapping[str, str] = field(default_factory=dict)
+    is_left_out: bool = False
 
 
 def find_checked_column(name: str, table: UserTable | None) -> str | None:
@@ -81,7 +84,9 @@ def _settle_cells(cells: dict[str, str], column: str) -> dict[str, str]:
     return dict(zip(sources, labels, strict=True))
 
 
-def read_sheet(path: str, table: UserTable | None, is_filled: Callable[[str], bool] = bool) -> list[CheckedRow]:
+def read_sheet(
+    path: str, table: UserTable | None, is_filled: Callable[[str], bool] = bool, may_leave_out: bool = False
+) -> list[CheckedRow]:
     """Return the filled rows of a sheet. Refuse one that shows other samples than the table has in these lines."""
     flag = f"{name_flag('checked_labels')} {path}"
     try:
@@ -93,10 +98,13 @@ def read_sheet(path: str, table: UserTable | None, is_filled: Callable[[str], bo
     if repeated := [name for name in SHEET_COLUMNS if names.count(name) > 1]:
         raise UsageError(f"{flag} has the column {repeated[0]} twice: remove one.")
     sources = NameIndex(table.cells.index if table else ())
+    may_leave_out &= not (table and table.find_column(LEAVE_OUT))
+    marks = [name for name in names if may_leave_out and plain_name(name) == plain_name(LEAVE_OUT)]
     rows = []
     for line, texts in zip(sheet.line_R.tolist(), sheet.cells.to_numpy().tolist(), strict=True):
         cells, where = dict(zip(names, texts, strict=True)), f"{flag}, line {line}"
-        if not is_filled(cells["checked"]):
+        is_left_out = any(_is_marked(cells[name], where) for name in marks)
+        if not is_filled(cells["checked"]) and not is_left_out:
             continue
         if (word := cells.get("split", "").lower()) not in ("", *PARTS):
             raise UsageError(f"{where}: {shortened(word)} in split is not train, val or test: correct it.")
@@ -104,10 +112,18 @@ def read_sheet(path: str, table: UserTable | None, is_filled: Callable[[str], bo
         row = CheckedRow(where, cells["source"], cells["checked"], PARTS.get(word, ""), cells.get("label"), shown)
         if table and (places := sources.find(row.source)):
             row = add_table_cells(row, table, sources.names[places[0]])
-        rows.append(row)
-    if not rows:
+        rows.append(replace(row, is_left_out=is_left_out))
+    if all(row.is_left_out for row in rows):
         raise UsageError(f"{flag} has no checked label yet: fill in its column checked.")
     return rows
+
+
+def _is_marked(cell: str, where: str) -> bool:
+    """Read a cell of leave_out as a file of corrections does."""
+    try:
+        return CorrectionRow(0, part="", sample="", source="", leave_out=cell).is_left_out
+    except BadRow as fault:
+        raise UsageError(f"{where}: {fault}.") from fault
 
 
 def add_table_cells(row: CheckedRow, table: UserTable, source: str = "") -> CheckedRow:

@@ -101,11 +101,13 @@ class Checks:
     ``cheap_labels`` has the class that each checked sample had before, by its source, or None if it had none.
     ``place_s`` says where the reader had each training sample and then each test sample; None if nothing has moved.
     ``unused`` has the checked label and the part of each checked row that is no sample.
+    ``left_out`` has the sources that a sheet has removed.
     """
 
     cheap_labels: Mapping[str, str | None]
     place_s: Tensor | None = None
     unused: Mapping[str, tuple[str, str]] = field(default_factory=dict)
+    left_out: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, eq=False)

@@ -335,6 +335,16 @@ class Rules(int):
 
     # a pruning of a published data set leaves its test labels to check_labels; before, it judged them too
     has_deferred_test_labels = Since(16)
+    # checked samples with other class shares than the training are weighted; before, the refit learned their shares
+    has_weighted_checks = Since(16)
+    # a class whose rows the checker has skipped keeps its labels; before, five wrong cheap labels refuted it
+    has_skipped_classes = Since(16)
+    # the column leave_out of a sheet removes samples; before, it was ignored
+    has_leave_out_in_sheets = Since(16)
+    # a frozen network of torchvision enlarges small images; before, it got them as they were
+    has_enlarged_frozen = Since(16)
+    # image networks of the hub are fine-tuned at a small rate, with a head from zero; before, like random weights
+    has_hub_fine_tuning = Since(16)
 
 
 def record_rules(rules: int) -> dict[str, int]:
