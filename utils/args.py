@@ -34,7 +34,7 @@ from decentralized.utils.config.fields import (
     flag,
     flag_group,
 )
-from decentralized.utils.config.network_defaults import is_fine_tuning
+from decentralized.utils.config.network_defaults import is_fine_tuning, is_hub_fine_tuning
 from decentralized.utils.config.network_flags import TRAINS, PipelineFlags, SizeFlags, SplitFlags
 from decentralized.utils.config.run_flags import RunFlags
 from decentralized.utils.config.training_flags import ADAM, DECAYS, LOSS, MULTISTEP, STOPS, PrivacyFlags
@@ -382,7 +382,8 @@ class Config(
         needed, suitable = find_defaults(given)
         free = {name: value for name, value in suitable.items() if getattr(cls, name) == getattr(Config, name)}
         if free != suitable:
-            suitable = free if is_fine_tuning({**needed, **given}) else {}  # which diverges at the usual rate
+            flags = {**needed, **given}
+            suitable = free if is_fine_tuning(flags) or is_hub_fine_tuning(flags) else {}  # it needs its small rate
         reader = registry.get_reader_name({**needed, **given}.get("dataset_name"))
         has_column = reader in ("text", "imagefolder", "audiofolder") and cls.partition is None
         if has_column and given.get("owner_column") and Rules(given.get("rules") or FORMAT).has_weighted_owners:

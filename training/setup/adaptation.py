@@ -49,8 +49,22 @@ def plan_adaptation(config: Config, task: Task, shape: tuple[int, ...]) -> Adapt
     if is_fine_tuning(vars(config)):
         return plan_fine_tuning(config, task)
     if config.pretrained:
-        return keep_published_stem(config.model)
+        return plan_frozen(config, shape)
     return {"side": SQUEEZENET_SIDE} if config.model == "squeezenet" and max(shape) < SQUEEZENET_SIDE else {}
+
+
+def plan_frozen(config: Config, shape: tuple[int, ...]) -> Adaptation:
+    """Return the published first layer, for which small images are enlarged. timm's networks do that themselves."""
+    adaptation = keep_published_stem(config.model)
+    if config.rules_in_force.has_enlarged_frozen and not config.model.startswith("timm:"):
+        if max(shape) < (side := choose_side(config)):
+            adaptation["side"] = side
+    return adaptation
+
+
+def choose_side(config: Config) -> int:
+    """Return the side to which a pretrained network enlarges smaller images."""
+    return max(SMALLEST_SIDE, config.image_size or read_required_size(config.model) or SIDE)
 
 
 def follow_weights(config: Config, task: Task, shape: tuple[int, ...]) -> Adaptation:
@@ -95,8 +109,7 @@ def choose_feature_norm(task: Task) -> float:
 
 def plan_fine_tuning(config: Config, task: Task) -> Adaptation:
     """Return all adaptations."""
-    side = max(SMALLEST_SIDE, config.image_size or read_required_size(config.model) or SIDE)
-    adaptation = Adaptation(side=side, has_fixed_statistics=True, feature_norm=choose_feature_norm(task))
+    adaptation = Adaptation(side=choose_side(config), has_fixed_statistics=True, feature_norm=choose_feature_norm(task))
     if config.model in PRETRAINED:
         adaptation["stem_side"] = PUBLISHED_STEM
     return adaptation

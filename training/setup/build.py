@@ -49,7 +49,7 @@ from decentralized.training.setup.execution import (
 )
 from decentralized.training.setup.privacy import by_chance, make_private, privacy_of
 from decentralized.training.setup.stage_plan import record_of, stages_of
-from decentralized.training.setup.start_weights import keep_outputs, lengthen_texts, load_weights
+from decentralized.training.setup.start_weights import keep_outputs, lengthen_texts, load_weights, zero_new_heads
 from decentralized.utils.args import Config
 from decentralized.utils.config.algorithm_flags import ShapeFlags
 from decentralized.utils.config.defaults import OF_NETWORKS, QUICK_NETWORKS
@@ -142,6 +142,7 @@ def build_on_split(
         check_missing_values(config.model, models[0], (samples, test_samples))
     samples, test_samples = apply_loss(config, models[0], samples, test_samples)
     keep_outputs(config, models, task)
+    zero_new_heads(config, models)
     plan = find_continued_blueprint(config) or plan_network(config, sizes_of(config, dataset.vocabulary))
     plan.setdefault("adaptation", plan_adaptation(config, task, samples.shape))
     blueprint = describe_blueprint(config, models[0], plan | {"form": form}, start_of(config.seed), samples.shape)

@@ -21,6 +21,7 @@ from decentralized.networks.architectures.timm_heads import merge_heads
 from decentralized.networks.fine_tuning import HEAD
 from decentralized.networks.lora import add_lora
 from decentralized.networks.pretrained import fit_channels
+from decentralized.networks.trial_pass import find_head
 from decentralized.training.core.meaning import IN_STATE, Meaning
 from decentralized.training.core.start_model import (
     find_meaning_of_weights,
@@ -32,7 +33,7 @@ from decentralized.training.core.start_model import (
 )
 from decentralized.training.setup.blueprint import has_longer_texts
 from decentralized.utils.args import Config
-from decentralized.utils.config.network_defaults import is_published
+from decentralized.utils.config.network_defaults import is_hub_fine_tuning, is_published
 from decentralized.utils.errors import name_flag
 from decentralized.utils.process.progress import say_once
 from decentralized.utils.registry import NETWORKS
@@ -141,6 +142,14 @@ def keep_outputs(config: Config, models: Sequence[nn.Module], task: Task) -> Non
         num_matched = sum(one >= 0 for one in places)
         if len(old) <= MANY_CLASSES or num_matched >= 2:
             copy_outputs(models, place, published, old, places, task)
+
+
+def zero_new_heads(config: Config, models: Sequence[nn.Module]) -> None:
+    """Start the new head of a hub's image network at zero, so that no random gradient reaches its published layers."""
+    for model in models if is_hub_fine_tuning(vars(config)) else ():
+        if getattr(model, "has_new_head", False):
+            for parameter in find_head(model)[1].parameters():
+                nn.init.zeros_(parameter)
 
 
 def warn_of_discarded_head() -> None:

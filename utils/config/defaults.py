@@ -8,7 +8,12 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
-from decentralized.utils.config.network_defaults import FROM_RANDOM_WEIGHTS, choose_fine_tuning, is_fine_tuning
+from decentralized.utils.config.network_defaults import (
+    FROM_RANDOM_WEIGHTS,
+    choose_fine_tuning,
+    is_fine_tuning,
+    is_hub_fine_tuning,
+)
 from decentralized.utils.errors import UsageError, name_flag
 from decentralized.utils.process.command import compute_once
 from decentralized.utils.process.progress import say_once
@@ -137,14 +142,15 @@ def choose_context(model: str) -> dict[str, Any]:
 def choose_recipe(given: Mapping[str, Any]) -> dict[str, Any]:
     """Return the flags of ``--recipe``. Its rate is made for random weights, and would destroy published ones."""
     recipe = dict(RECIPES.get(str(given.get("recipe")), {}))
-    if recipe and is_fine_tuning({**given, "model": given.get("model_A") or given.get("model")}):
+    flags = {**given, "model": given.get("model_A") or given.get("model")}
+    if recipe and (is_fine_tuning(flags) or is_hub_fine_tuning(flags)):
         recipe.pop("lr", None)
     return recipe
 
 
 def choose_published_training(flags: Mapping[str, Any], rules: Rules) -> dict[str, Any]:
     """Return the defaults of a published network for images, and none for other networks."""
-    if is_fine_tuning(flags):
+    if is_fine_tuning(flags) or is_hub_fine_tuning(flags):
         return choose_fine_tuning(flags)
     defaults: dict[str, Any] = {}
     if flags["model"] == "squeezenet" and rules.has_adam_for_squeezenet and may_use_adam(flags):

@@ -10,12 +10,14 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
-from decentralized.utils.registry import NETWORKS, PRETRAINED, RECOGNITION, load
+from decentralized.utils.registry import NETWORKS, PRETRAINED, RECOGNITION, get_reader_name, load
 from decentralized.utils.stored.formats import FORMAT, Rules
 
 FINE_TUNING = {"epochs": 3, "batch_size": 16, "warmup_step": 3}
 FINE_TUNING_SGD = {"lr": 0.004, "momentum": 0.6}
 FINE_TUNING_ADAM = {"lr": 1e-4}
+HUB_SGD = {"lr": 0.001, "momentum": 0.6}
+HUB_ADAM = {"lr": 2e-5}
 # timm's recipes A1 to A3, its default for ResNets, leave larger weights. A step of the same size changes them less.
 # ResNet50 is unstable at the higher rate.
 LARGE_WEIGHTS = re.compile(r"timm:resnet18d?(\.a[123]_in1k)?")
@@ -48,11 +50,20 @@ def is_fine_tuning(flags: Mapping[str, Any]) -> bool:
     return path.is_file() and load(RECOGNITION, "fine-tuning", "recognition")(path)
 
 
+def is_hub_fine_tuning(flags: Mapping[str, Any]) -> bool:
+    """Return whether these flags train a whole image network of the hub from its weights."""
+    if not Rules(flags.get("rules") or FORMAT).has_hub_fine_tuning or not str(flags.get("model")).startswith("hf:"):
+        return False
+    has_texts = get_reader_name(flags.get("dataset_name")) == "text"
+    return flags.get("trainable") == "all" and flags.get("pretrained", True) and not has_texts
+
+
 def choose_fine_tuning(flags: Mapping[str, Any]) -> dict[str, Any]:
     """Return the defaults of a fine-tuning. With more momentum, the rate keeps the effective size of a step."""
+    is_of_hub = flags["model"].startswith("hf:")
     if flags.get("optimizer") in ("adam", "adamw"):
-        return FINE_TUNING | FINE_TUNING_ADAM
-    defaults = FINE_TUNING | FINE_TUNING_SGD
+        return FINE_TUNING | (HUB_ADAM if is_of_hub else FINE_TUNING_ADAM)
+    defaults = FINE_TUNING | (HUB_SGD if is_of_hub else FINE_TUNING_SGD)
     if LARGE_WEIGHTS.fullmatch(flags["model"]):
         defaults["lr"] = LARGE_WEIGHTS_RATE
     if defaults["momentum"] < flags.get("momentum", 0) < 1:
