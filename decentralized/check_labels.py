@@ -1,6 +1,7 @@
 """Rank every labelled sample of a finished run by how likely its label is wrong, and estimate how many are.
 
     python -m decentralized check_labels results/NAME
+    python -m decentralized check_labels results/NAME --check_with hf:facebook/dinov2-small    for photographs
     python main.py ... --corrections corrections.csv                       then train with your choices in the report
     python main_pruned.py --stage1_dir results/NAME --wrong_labels drop    or train again without the suspects
 
@@ -51,6 +52,7 @@ from decentralized.utils.stored.sentences import DRAWING, align_columns
 from decentralized.utils.stored.stage_folders import seeds_or_stage
 from decentralized.utils.user_code import allow_all, is_own
 
+PASSED_ON = ("dataset_path", "check_with", "checked_labels", "device")  # flags that main_pruned.py has too
 LONGEST_CELL = 48  # letters in the terminal
 
 
@@ -71,8 +73,8 @@ def main(argv: list[str]) -> None:
 
 def check_stage(stage: Path, asked: argparse.Namespace) -> None:
     """Check one training, print the result, and write the report."""
-    given = {"stage1_dir": str(stage), "quiet": asked.quiet}
-    config = make_config(PruningConfig, given | ({"dataset_path": asked.dataset_path} if asked.dataset_path else {}))
+    given = {name: value for name in PASSED_ON if (value := getattr(asked, name, None))}
+    config = make_config(PruningConfig, {"stage1_dir": str(stage), "quiet": asked.quiet, **given})
     with lock_run_folder(find_pruning_folder(config)):
         run = open_finished_run(config)
         check = load_record(run)
@@ -87,7 +89,7 @@ def check_stage(stage: Path, asked: argparse.Namespace) -> None:
     if check.judgement.is_wrong_m.any():
         print("to correct them: review them in the report or edit label_check.csv, then train with --corrections FILE")
     if count_suspects(check):
-        again = {"stage1_dir": folder if RunFolder(stage).is_stage1 else stage, "dataset_path": asked.dataset_path}
+        again = {"stage1_dir": folder if RunFolder(stage).is_stage1 else stage, **given}
         again |= {name: value for name, value in vars(config).items() if is_own(value)}
         flags = " ".join(f"--{name} {quote_word(value)}" for name, value in again.items() if value)
         if can_refit(run.job):

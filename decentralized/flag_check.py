@@ -15,7 +15,7 @@ from decentralized.training.grid import has_several_values
 from decentralized.utils.args import Config
 from decentralized.utils.config.fields import check_value
 from decentralized.utils.config.parser import Help, Parser, read_flags
-from decentralized.utils.config.pruning_flags import PruningCommand
+from decentralized.utils.config.pruning_flags import CHECK_WITH, PruningCommand
 from decentralized.utils.errors import UsageError
 from decentralized.utils.registry import spell_graph
 from decentralized.utils.user_code import CODE
@@ -63,6 +63,11 @@ def read_label_flags(argv: list[str], description: str) -> argparse.Namespace:
     parser.add_argument(
         "--dataset_path", metavar="FOLDER", help="new path of the data, if they have moved since the training"
     )
+    parser.add_argument("--check_with", metavar="NAME", help=CHECK_WITH)
+    parser.add_argument(
+        "--checked_labels", choices=("val",), help="with --check_with: the validation and test labels are checked"
+    )
+    parser.add_argument("--device", metavar="NAME", help="auto, cpu, cuda or cuda:K (default: that of the run)")
     parser.add_argument("--code", nargs="+", default=[], metavar="FILE.py:FUNCTION", help=CODE)
     parser.add_argument("--no-plots", dest="plots", action="store_false", help="do not write the plot and the report")
     parser.add_argument("--quiet", action="store_true", help="show no progress bars")

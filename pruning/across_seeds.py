@@ -127,6 +127,11 @@ def merge_conditions(records: Sequence[dict[str, Any]]) -> dict[str, Any]:
     """Return what the comparisons or sweeps of several seeds say of how samples were selected and trained on."""
     of_all = ["selection", "models", "is_distilled", "is_continued", "is_auto", "is_reweighted", "check_failure"]
     merged = {name: one[name] for one in reversed(records) for name in of_all if name in one}
+    if judged := [one for one in records if "judge" in one]:
+        merged["judge"] = judged[0]["judge"]
+        merged["judge_accuracy"] = statistics.fmean(one["judge_accuracy"] for one in judged)
+    if removals := [one["removed_by"] for one in records if "removed_by" in one]:
+        merged["removed_by"] = {key: round(sum(one[key] for one in removals) / len(records)) for key in removals[0]}
     if costs := [one["trainings"] for one in records if "trainings" in one]:
         merged["trainings"] = max(costs)
     if epochs := [one["epochs"] for one in records if "epochs" in one]:  # early stopping makes them differ

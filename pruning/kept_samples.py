@@ -24,7 +24,7 @@ from decentralized.pruning.rules.ties import describe_ties
 from decentralized.pruning.rules.triage import keep_sound, store_marks
 from decentralized.pruning.stage2.stage2_record import count_steps_and_folds, find_controlled_method
 from decentralized.pruning.stage2.stage2_run import configure_stage2
-from decentralized.training.labels.label_listing import describe_counts, describe_refuted
+from decentralized.training.labels.label_listing import describe_counts, list_caveats
 from decentralized.training.labels.pruning_doubts import suspect_labels
 from decentralized.training.labels.record_store import load_record
 from decentralized.training.scoring.score_cache import load_pruning_scores
@@ -54,8 +54,8 @@ def select_kept_samples(stage1: Stage1, method: str, ratio: Share, scores_n: Ten
         harmful, wrong = list_unsound(stage1, method, selection, scores_n)
         if len(harmful) or len(wrong):
             say_once(describe_unsound(stage1, harmful, wrong, ids.numpy(), ratio, method))
-        if refuted := describe_refuted(load_record(stage1, is_pruning=True)):
-            say_once(refuted)
+        for caveat in list_caveats(load_record(stage1, is_pruning=True)):
+            say_once(caveat)
     return ids
 
 

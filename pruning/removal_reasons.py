@@ -8,6 +8,7 @@ from dataclasses import replace
 import numpy as np
 
 from decentralized.former_names import forward_names
+from decentralized.pruning.stage2.stage2_record import name_judge
 from decentralized.training.labels.given_back import write_user_files
 from decentralized.training.labels.legacy import apply_suggestions
 from decentralized.training.labels.record_store import Run, read_parts, read_record, store_parts
@@ -39,6 +40,8 @@ def add_last_removals(run: Run, record: SampleRecord) -> SampleRecord:
     method = comparison["algorithm"]
     if method in ("noprune", "relabel"):
         return record
+    if comparison.get("judge", "") != name_judge(run.config, method, comparison["ratio"]) and method != "random":
+        return record  # another check has given the reasons
     if is_unchanged(comparison):
         return replace(record, removals={})
     removed = np.setdiff1d(ids, np.concatenate(read_partition(folder.path / comparison["runs"]["stage2"][0])))

@@ -107,6 +107,11 @@ def list_table_notes(settings: Sequence[Setting], experiment: Experiment) -> lis
         if training.endswith(sentences.DISTILLATION):
             notes.append(sentences.STILL_ACTING)
     stages = [stage for run in experiment["runs"] for stage in run["stages"]]
+    if judged := [stage for stage in stages if stage.get("judge")]:
+        accuracy = sum(stage["judge_accuracy"] or 0 for stage in judged) / len(judged)
+        notes.append(sentences.describe_judge(str(judged[0]["judge"]), accuracy))
+    removers = {stage["name"]: counts for stage in stages if (counts := stage.get("removed_by"))}
+    notes += [f"in one run of {name}, {sentences.describe_removers(counts)}" for name, counts in removers.items()]
     if label_notes := [note for stage in stages if (note := stage.get("label_note"))]:
         notes.append(f"in one of the runs, {label_notes[0]}")
     tie_notes = {stage.get("method"): note for stage in stages if (note := stage.get("tie_note"))}

@@ -41,6 +41,7 @@ from decentralized.pruning.selections import announce_selections
 from decentralized.training.core.frozen_features import take_raw_features
 from decentralized.training.export import export_model
 from decentralized.training.labels.earlier_corrections import list_corrections, tabulate_for_review
+from decentralized.training.labels.label_listing import list_caveats
 from decentralized.training.labels.label_results import write_results
 from decentralized.training.labels.record_store import load_record
 from decentralized.training.personal.personal_files import personalize_model
@@ -297,6 +298,9 @@ class Run:
         A label is probably wrong if the column ``suggested`` differs from the column ``label``. The table's
         ``attrs["estimate"]`` is the estimated number of wrong labels. You can edit the table, and pass it to ``train``
         as ``corrections``.
+
+        ``check_with="hf:facebook/dinov2-small"`` lets a pretrained network judge the labels of images.
+        :meth:`clean_labels` and :meth:`prune` take it too.
         """
         with self._configured(drop_other_jobs(flags)) as config:
             run = open_finished_run(config)
@@ -323,6 +327,8 @@ class Run:
         with self._configured({**flags, "wrong_labels": str(action)}) as config:
             stage1 = open_finished_run(config)
             check = load_record(stage1)
+            for caveat in list_caveats(check):
+                say(caveat)
             record = retrain_cleaned(stage1, check, action)
             publish_checked_data(stage1, check)
             return self._open_stage2(stage1.folder, record)

@@ -25,8 +25,8 @@ from decentralized.pruning.rules.ties import describe_ties
 from decentralized.pruning.score_table import write_score_table
 from decentralized.pruning.selections import is_top_by_default, label_selection
 from decentralized.pruning.stage2.continuation import LENGTH
-from decentralized.pruning.stage2.folders import label_share, label_start
-from decentralized.pruning.stage2.stage2_record import Stage2, is_distilled
+from decentralized.pruning.stage2.folders import label_judge, label_share, label_start
+from decentralized.pruning.stage2.stage2_record import Stage2, is_distilled, name_judge
 from decentralized.pruning.stage2.stage2_run import Trained, is_control_reweighted
 from decentralized.pruning.stage2.stage_comparison import describe_training_change, measure_difference
 from decentralized.training.core.data_split import load_data
@@ -65,7 +65,8 @@ from decentralized.utils.user_code import allow_all, is_own
 from decentralized.visualization.experiment_results import ALL, name_column
 
 SCORING, EXACT_SCORING = 0.4, 1.5  # the time of a method's scores and selection, roughly, in trainings
-CAVEATS = ("check_failure", "no_harm", "is_reweighted")  # of a comparison, which the table repeats
+# Of a comparison, the table repeats:
+CAVEATS = ("check_failure", "no_harm", "is_reweighted", "judge", "judge_accuracy", "removed_by")
 
 
 @dataclass(frozen=True)
@@ -210,7 +211,7 @@ def describe_method(stage1: Stage1, comparison: dict[str, Any]) -> dict[str, Any
     """Return what the entry of a stage 2 takes from its comparison."""
     name = name_with_options(stage1.config, str(stage1.config.prunes_by))
     return {
-        "name": name_column(comparison | {"algorithm": name}),
+        "name": name_column(comparison | {"algorithm": name, "judge": None}),
         "method": name,
         "selection": get_selection(comparison),
         **{key: comparison[key] for key in ("over_random", *CAVEATS) if key in comparison},
@@ -245,6 +246,9 @@ def is_stage_of(config: PruningConfig, stage: RunFolder) -> bool:
     if record.get("code") != digest_method(str(config.prunes_by)):  # it is reused only if it keeps the same samples
         return False
     if ("is_distilled" in record) != is_distilled(config, str(config.prunes_by), config.train_ratio):
+        return False
+    judge = name_judge(config, str(config.prunes_by), config.train_ratio)
+    if label_judge(judge) not in stage.path.name or record.get("judge", judge) != judge:
         return False
     if bool(stage.read_first_epoch()) != config.is_continued:
         return False

@@ -31,7 +31,7 @@ from decentralized.pruning.rules.lone_samples import add_second_samples
 from decentralized.pruning.rules.quotas import group_samples
 from decentralized.pruning.rules.request import Request
 from decentralized.training.labels.pruning_doubts import find_contradicted
-from decentralized.training.labels.record_store import load_record
+from decentralized.training.labels.record_store import load_record, name_judge_suffix
 from decentralized.training.protocols import load_protocol
 from decentralized.training.scoring.stage1 import Stage1
 from decentralized.utils.digest import digest_json, digest_tensors
@@ -234,7 +234,7 @@ def measure_errors(stage1: Stage1, outputs_kC: Tensor, ids_k: Tensor) -> np.ndar
 def locate_growth(stage1: Stage1, ranks_n: Tensor, ratio: float) -> Path:
     """Return the file of a growth, which is named after all that it depends on."""
     digest = digest_json([stage1.final_state, digest_tensors({"ranks": ranks_n}), ratio])
-    return RunFolder(stage1.folder).influence_path / f"growth-{digest[:12]}.safetensors"
+    return RunFolder(stage1.folder).influence_path / f"growth-{digest[:12]}{name_judge_suffix(stage1)}.safetensors"
 
 
 def read_growth(path: Path) -> tuple[np.ndarray | None, int]:

@@ -3,7 +3,7 @@
     results/<run_name>/stage2_<method>_<share>/    the run on the samples that were kept
     results/<run_name>/stage2_noprune_epochs<E>/   with --stage2_epochs E: all samples for as many steps
 
-With --stage2_from stage1, each name also has _continued.
+With --stage2_from stage1, each name also has _continued. With --check_with, it has _by_<judge>.
 A name gets longer where the usual folder holds a stage 2 of another scope, length, network or code of the user.
 """
 
@@ -22,6 +22,7 @@ from decentralized.pruning.stage2.stage2_record import (
     describe_selection,
     find_controlled_method,
     is_distilled,
+    name_judge,
 )
 from decentralized.training.scoring.own_methods import digest_method, label_method, strip_code
 from decentralized.training.scoring.stage1 import FinishedRun, Stage1
@@ -64,7 +65,7 @@ def locate_pruning(
         folds = count_steps_and_folds(config, controlled)["folds"]
     if is_distilled(config, method, ratio):
         suffix = f"{suffix}_distilled".removeprefix("_")
-    ending = label_start(config)
+    ending = label_judge(name_judge(config, method, ratio)) + label_start(config)
 
     def locate_usual() -> Path:
         path = find_stage2(folder, name, ratio, steps, folds, suffix)
@@ -77,6 +78,11 @@ def locate_pruning(
         if (usual.read_setup()["pruning"] or {}).get("code", code) != code:
             name += f"_code{code[:6]}"
     return name, avoid_other_training(config, locate_usual())
+
+
+def label_judge(judge: str) -> str:
+    """Return what the name of a stage 2 says of its pretrained judge."""
+    return f"_by_{judge}" if judge else ""
 
 
 def label_start(config: PruningConfig) -> str:

@@ -74,6 +74,8 @@ def describe_cleaning(stage1: Stage1 | FinishedRun, origin: Origin, files: Mappi
     """Return the entry ``pruning`` in the config.json of a stage 2 of ``--wrong_labels``."""
     digest = digest_json(files)
     cleaning = {"algorithm": origin.method, "ratio": origin.share, "files": digest, "stage1": stage1.final_state}
+    if stage1.config.check_with and origin.method != "random":
+        cleaning["judge"] = stage1.config.judge
     return cleaning | describe_start(stage1)
 
 
@@ -101,7 +103,17 @@ def describe_pruning(stage1: Stage1, origin: Origin, kept_ids: Tensor, name: str
         pruning |= {"ratio": kept_share, "scope": "global", "is_auto": method != "noprune"}
     if is_distilled(config, method, share):
         pruning["is_distilled"] = True
+    if method != "random" and (judge := name_judge(config, method, share)):
+        pruning["judge"] = judge
     return pruning
+
+
+def name_judge(config: PruningConfig, method: str, share: Share) -> str:
+    """Return the pretrained judge on which the samples or the labels of a stage 2 depend; empty if there is none."""
+    if method in CLEANINGS or (share == AUTO and method != "noprune"):
+        return config.judge
+    has_check = not config.selection or get_selection_entry(config.selection).has_label_check
+    return config.judge if has_check and method not in UNSCORED and share != 1 else ""
 
 
 def describe_selection(stage1: Stage1 | FinishedRun, method: str, *ratios: Share) -> dict[str, Any]:

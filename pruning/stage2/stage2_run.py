@@ -44,7 +44,8 @@ def plan_training(stage1: Stage1 | FinishedRun, stage2: Stage2) -> Plan:
     origin = stage2.origin
     if origin.cleaning:
         files = list_files(stage1, stage2, origin.method)
-        run_dir = RunFolder(stage1.folder).locate_stage2(origin.cleaning + folders.label_start(stage1.config)).path
+        ending = folders.label_judge(stage1.config.judge) + folders.label_start(stage1.config)
+        run_dir = RunFolder(stage1.folder).locate_stage2(origin.cleaning + ending).path
         run_dir = folders.avoid_other_training(stage1.config, run_dir)
         return Plan(run_dir, describe_cleaning(stage1, origin, files), files)
     assert isinstance(stage1, Stage1) and stage2.kept_ids is not None  # scores have chosen them

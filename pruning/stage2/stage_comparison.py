@@ -17,9 +17,15 @@ import numpy as np
 from decentralized.data.tasks.task import Task
 from decentralized.pruning.rules.stored_harm import explain_missing_harm
 from decentralized.pruning.stage2.continuation import resolve_epochs
-from decentralized.pruning.stage2.folders import comparison_name, find_stage2
+from decentralized.pruning.stage2.folders import comparison_name, find_stage2, label_judge
 from decentralized.pruning.stage2.losing_groups import find_losers, list_missed_classes
-from decentralized.pruning.stage2.stage2_record import count_steps_and_folds, describe_check_failure, describe_selection
+from decentralized.pruning.stage2.stage2_record import (
+    count_steps_and_folds,
+    describe_check_failure,
+    describe_selection,
+    name_judge,
+)
+from decentralized.training.labels.record_store import load_record
 from decentralized.training.measuring.final_result import measure_lead
 from decentralized.training.measuring.guessing import is_guessing
 from decentralized.training.scoring.reliability import doubt_pruning_scores
@@ -100,6 +106,8 @@ def compare_stages(
         record |= explain_missing_harm(stage1, method, ratio)
         if doubt := doubt_pruning_scores(stage1, method):
             record["doubt"] = doubt
+    if method != "random" and name_judge(stage1.config, method, ratio):
+        record |= describe_judging(stage1, method, run_dir)
     if missed := list_missed_classes(summary):
         record["missed_classes"] = missed
     if is_guessing(stage1.job.dataset, before):
@@ -107,6 +115,18 @@ def compare_stages(
     record["verdict"] = describe_verdict(record, Metric.of(before))
     write_comparison(stage1.folder, locate_compared(stage1.folder, record), record)
     return record
+
+
+def describe_judging(stage1: Stage1 | FinishedRun, method: str, run_dir: Path) -> dict[str, Any]:
+    """Return the judge's own accuracy, and how many samples of a pruning went by it and by the scores."""
+    record = load_record(stage1, is_pruning=True)
+    assert record.judge is not None
+    entries: dict[str, Any] = {"judge": stage1.config.judge, "judge_accuracy": record.judge.test_accuracy}
+    removed = np.setdiff1d(stage1.job.train_ids.numpy(), np.concatenate(read_partition(run_dir)))
+    if len(removed) and method not in UNSCORED:
+        by_judge = int(record.is_wrong_n[removed].sum())
+        entries["removed_by"] = {"judge": by_judge, "scores": len(removed) - by_judge}
+    return entries
 
 
 def _name_stage(stage: Path, folder: Path) -> str:
@@ -117,7 +137,8 @@ def _name_stage(stage: Path, folder: Path) -> str:
 def locate_compared(folder: Path, record: dict[str, Any]) -> Path:
     """Return the folder that a comparison is named after. It does not exist where ``auto`` has removed nothing."""
     if is_unchanged(record):
-        return find_stage2(folder, record["algorithm"], AUTO, folds=record["folds"])
+        path = find_stage2(folder, record["algorithm"], AUTO, folds=record["folds"])
+        return path.with_name(path.name + label_judge(record.get("judge", "")))
     return folder / record["runs"]["stage2"][0]
 
 

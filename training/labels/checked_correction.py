@@ -23,6 +23,7 @@ import torch
 from torch import Tensor
 from torch.nn.functional import cross_entropy, normalize, one_hot, pad
 
+from decentralized.training.labels.checked_draw import find_avoided
 from decentralized.utils.random import derive_seed, draw_folds, numpy_rng
 
 SCALES = (0.0, 0.5, 1.0)  # of the trained layer, from which a refit starts; 0 forgets it
@@ -77,6 +78,7 @@ def correct_labels(
     is_spared_n: Tensor | None = None,
     groups: tuple[Tensor, Tensor] | None = None,
     draws: int = DRAWS,
+    weights_v: Tensor | None = None,
 ) -> Correction:
     """Return the probability of each true class, for samples with a cheap label.
 
@@ -85,7 +87,7 @@ def correct_labels(
     ``memorized_nC``: the part of each sample's logits that the model has learned from this sample alone.
     ``seed``: of the folds. ``has_spared_classes``: the samples ``is_spared_n`` keep their labels, by default those of
     :func:`find_unjudged`. ``groups``: of the samples [n] and of the checked ones [v], such as their patients.
-    ``draws``: of the folds, at most.
+    ``draws``: of the folds, at most. ``weights_v``: of checked samples with other class shares (checked_draw.py).
     """
     if is_spared_n is None:
         is_spared_n = find_unjudged(cheap_n, checked_v, cheap_v)
@@ -95,7 +97,7 @@ def correct_labels(
         layer_CA,
         torch.cat([checked_features_vF, features_nF[places_s]]),
         torch.cat([checked_v, cheap_n[places_s]]),
-        torch.cat([torch.ones(len(checked_v)), weights_s]),
+        torch.cat([torch.ones(len(checked_v)) if weights_v is None else weights_v, weights_s]),
         seed,
         None if groups is None else torch.cat([groups[1], groups[0][places_s]]),
         draws,
@@ -123,13 +125,17 @@ def has_pairs(cheap_v: Tensor) -> bool:
     return bool((cheap_v >= 0).sum() >= FEWEST_PAIRS)
 
 
-def find_unjudged(cheap_n: Tensor, checked_v: Tensor, cheap_v: Tensor | None) -> Tensor:
+def find_unjudged(cheap_n: Tensor, checked_v: Tensor, cheap_v: Tensor | None, may_be_skipped: bool = True) -> Tensor:
     """Return which labels [n] have a class that the checked samples neither confirm nor refute. They refute one that
-    several of them have as their cheap label, and none truly has, such as a labeller's fallback."""
+    several of them have as their cheap label, and none truly has, such as a labeller's fallback. But if that label is
+    far rarer among them, the checker has skipped the class."""
     is_judged_n = torch.isin(cheap_n, checked_v)
     if cheap_v is not None:
         classes, counts = cheap_v.unique(return_counts=True)
-        is_judged_n |= torch.isin(cheap_n, classes[counts >= FEWEST_REFUTING])
+        is_refuted_n = torch.isin(cheap_n, classes[counts >= FEWEST_REFUTING])
+        if may_be_skipped:
+            is_refuted_n &= ~find_avoided(cheap_n, cheap_v)
+        is_judged_n |= is_refuted_n
     return ~is_judged_n
 
 

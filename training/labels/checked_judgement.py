@@ -10,6 +10,7 @@ from __future__ import annotations
 import dataclasses
 from collections.abc import Callable
 from functools import partial
+from typing import NamedTuple
 
 import numpy as np
 import torch
@@ -19,6 +20,7 @@ from torch import Tensor
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.labels import model_outputs
 from decentralized.training.labels.checked_correction import DRAWS, apply_layer, correct_labels, find_unjudged
+from decentralized.training.labels.checked_draw import find_strays, weigh_checked
 from decentralized.training.labels.checked_run import CheckedRun
 from decentralized.training.labels.further_evidence import limit_changes
 from decentralized.training.labels.label_noise import TINY, Judgement
@@ -27,6 +29,15 @@ from decentralized.training.labels.memorization import remove_memorization
 from decentralized.training.labels.sample_record import Rule, WrongCounts
 
 FEWEST_TO_REFIT = 10  # validation samples
+
+
+class Refitted(NamedTuple):
+    """Hold the verdicts of a refit, the probabilities of the true classes, and its logits without each own label."""
+
+    judgement: Judgement
+    wrong_counts: WrongCounts | None
+    true_mC: Tensor
+    logits_mC: Tensor
 
 
 def can_refit(job: Job) -> bool:
@@ -44,7 +55,26 @@ def find_spared(job: Job) -> Tensor:
     """Return which training samples [n] keep their label, because the checked ones say nothing on their class."""
     labels, rules = job.dataset.targets_n, job.execution.rules
     cheap_v = read_cheap_labels(job) if rules.has_refuted_classes else None
-    return find_unjudged(labels[job.train_ids], labels[job.val_ids], cheap_v) & rules.has_spared_classes
+    is_unjudged_n = find_unjudged(labels[job.train_ids], labels[job.val_ids], cheap_v, rules.has_skipped_classes)
+    return is_unjudged_n & rules.has_spared_classes
+
+
+def weigh_validation(job: Job, labels_k: Tensor, logits_kC: Tensor, logits_vC: Tensor) -> Tensor | None:
+    """Return weights [v] if the validation samples have other class shares than these training samples."""
+    cheap_v = list_cheap_labels(job)
+    signs_kC, signs_vC = logits_kC.softmax(1), logits_vC.softmax(1)
+    if (cheap_v >= 0).all():
+        signs_kC, signs_vC = (torch.nn.functional.one_hot(cheap, logits_kC.shape[1]) for cheap in (labels_k, cheap_v))
+    return weigh_checked(labels_k, job.dataset.targets_n[job.val_ids], signs_kC, signs_vC)
+
+
+def list_strays(job: Job, features_mF: Tensor, places_k: Tensor) -> list[int]:
+    """List those of these training images that resemble no checked one."""
+    if not job.dataset.pictures or not len(places_k):
+        return []
+    features_vF = features_mF[len(job.train_ids) :][: len(job.val_ids)]
+    strays = find_strays(features_mF[places_k].float(), features_vF.float(), list_fold_groups(job, job.val_ids))
+    return places_k[strays].tolist()
 
 
 def list_fold_groups(job: Job, ids: Tensor) -> Tensor:
@@ -69,15 +99,33 @@ def judge_by_checked(
 
     ``judge_unchecked`` makes the check that trusts no label. With it, changes need further evidence where the checked
     samples lack cheap labels."""
+    n, v = len(run.job.train_ids), len(run.job.val_ids)
+    layer_CA, features_mF = read_last_layer(run, outputs_SmC[-1])
+    fair_nC = forget_own_labels(outputs_SmC[:, : n + v], labels_m[: n + v], is_trained_m[: n + v])[:n]
+    refitted = judge_by_refit(run, layer_CA, features_mF, fair_nC, labels_m, judge_unchecked)
+    return refitted.judgement, refitted.wrong_counts
+
+
+def judge_by_refit(
+    run: CheckedRun,
+    layer_CA: Tensor,
+    features_mF: Tensor,
+    fair_nC: Tensor,
+    labels_m: np.ndarray,
+    judge_unchecked: Callable[[], Judgement] | None = None,
+) -> Refitted:
+    """Refit a last layer, and judge by it. ``fair_nC``: its logits if each sample were held out."""
     job = run.job
     n, v = len(job.train_ids), len(job.val_ids)
     labels = torch.from_numpy(labels_m)
-    layer_CA, features_mF = read_last_layer(run, outputs_SmC[-1])
     logits_mC = apply_layer(layer_CA, features_mF)
-    fair_nC = forget_own_labels(outputs_SmC[:, : n + v], labels_m[: n + v], is_trained_m[: n + v])[:n]
     cheap = torch.from_numpy(np.flatnonzero(~find_checked(job, job.train_ids)))
     cheap_v = list_cheap_labels(job)
     is_spared_k = find_spared(job)[cheap]
+    judged = cheap[~is_spared_k]
+    weights_v = None
+    if job.execution.rules.has_weighted_checks:
+        weights_v = weigh_validation(job, labels[judged], fair_nC[judged], logits_mC[n : n + v])
     correction = correct_labels(
         layer_CA,
         features_mF[cheap],
@@ -90,6 +138,7 @@ def judge_by_checked(
         is_spared_n=is_spared_k,
         groups=(list_fold_groups(job, job.train_ids[cheap]), list_fold_groups(job, job.val_ids)),
         draws=count_fold_draws(job),
+        weights_v=weights_v,
     )
 
     refitted_mC = apply_layer(correction.refit.layer_CA, features_mF)
@@ -102,16 +151,18 @@ def judge_by_checked(
     rule = Rule.ESTIMATED_MISTAKES if correction.corrected_p is None else Rule.COUNTED_MISTAKES
     rule_m = np.full(len(labels_m), Rule.CHECKED)
     rule_m[cheap.numpy()] = np.where(is_spared_k.numpy(), Rule.SPARED, rule)
-    judgement = dataclasses.replace(judgement, rule_m=rule_m)
+    # A network that has memorized a wrong label gives its image odd features too.
+    strays = list_strays(job, features_mF, judged if run.is_of_judge else judged[~judgement.is_wrong_m[judged.numpy()]])
+    judgement = dataclasses.replace(judgement, rule_m=rule_m, is_weighted=weights_v is not None, strays=strays)
     if correction.corrected_p is None:
         if judge_unchecked and len(cheap):
             judgement = limit_changes(
                 run, judgement, judge_unchecked(), labels_m, cheap.numpy(), trained_kC, correction.logits_nC
             )
-        return judgement, None
+        return Refitted(judgement, None, true_mC, refitted_mC)
     checked_p, cheap_p = labels[n : n + v][cheap_v >= 0], cheap_v[cheap_v >= 0]
     before, after = (int((labels_p != checked_p).sum()) for labels_p in (cheap_p, correction.corrected_p))
-    return judgement, WrongCounts(len(checked_p), before, after)
+    return Refitted(judgement, WrongCounts(len(checked_p), before, after), true_mC, refitted_mC)
 
 
 def read_last_layer(run: CheckedRun, outputs_mC: np.ndarray) -> tuple[Tensor, Tensor]:

@@ -44,6 +44,7 @@ class CheckedRun:
     read_last_models: gives the last item of ``read_models`` without the others
     folds_path: where the influences of kfac are stored, if anywhere
     memory: the bytes that computing them may take
+    is_of_judge: the job's samples are the features of a pretrained judge, which the models cannot read
     """
 
     job: Job
@@ -57,6 +58,7 @@ class CheckedRun:
     read_last_models: Callable[[], Iterable[Tensor]] | None = None
     folds_path: Path | None = None
     memory: float = 4e9
+    is_of_judge: bool = False
 
     def read_final_models(self) -> Tensor:
         """Return the models [R, D] that are the run's result."""

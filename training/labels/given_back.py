@@ -18,7 +18,7 @@ import torch
 from decentralized.data.annotations.label_copies import ADDED, CALLED_WRONG, find_added_columns, name_added_columns
 from decentralized.data.checked.checked_parts import list_given_parts, list_groups
 from decentralized.data.checked.checked_reading import choose_table_options
-from decentralized.data.checked.checked_rows import LONGEST_SHOWN, SHEET_COLUMNS
+from decentralized.data.checked.checked_rows import LEAVE_OUT, LONGEST_SHOWN, SHEET_COLUMNS
 from decentralized.data.checked.user_table import UserTable, read_as_typed, read_user_table
 from decentralized.data.display import describe_inputs
 from decentralized.data.tables.table_files import plain_name
@@ -98,6 +98,11 @@ class UserData:
         """Return the label and the part of each checked row that is no sample, by its source."""
         return self.job.dataset.checks.unused if self.job.dataset.checks else {}
 
+    @cached_property
+    def left_out(self) -> frozenset[str]:
+        """Return the sources that the user's sheet has removed."""
+        return frozenset(self.job.dataset.checks.left_out if self.job.dataset.checks else ())
+
     def spell(self, name: str) -> str:
         """Return a class as the user writes it."""
         return self.spellings.get(name, name)
@@ -145,7 +150,7 @@ def write_user_files(record: SampleRecord) -> list[str]:
     rows = tabulate_sheet(data, record)
     remark = "" if path == usual_path else f" ({usual_path.name} may hold your edits, and stays)"
     lines = [f"cleaned data: {path}{remark}"]
-    if count := sum(not row[1] for row in rows[1:]):
+    if count := sum(not row[1] and row[0] not in data.left_out for row in rows[1:]):
         kind = "least certain" if can_refit(job) else "random"
         path = write_sheet(RunFolder(folder).sheet_path, rows)
         lines.append(
@@ -162,7 +167,7 @@ def tabulate_cleaned(data: UserData, record: SampleRecord) -> Iterator[list[str]
     """Yield the header and the rows of the user's table, each with the added columns."""
     header, rows = read_user_rows(data)
     label = data.table.label if data.table and data.table.label else "label"
-    removals = record.removals
+    removals = {} if data.left_out and record.removals is None else record.removals
     labels_s, confidence_s = list_corrected_labels(record)
     wrong_places = set(record.places_m[record.judgement.is_wrong_m].tolist())
     has_marks = record.has_check and data.job.execution.rules.has_wrong_label_column
@@ -184,7 +189,8 @@ def tabulate_cleaned(data: UserData, record: SampleRecord) -> Iterator[list[str]
             corrected, probability = data.spell(data.unused_checks[source][0]), "1.000"
         added = [corrected, probability, str(source in data.checked_parts or source in data.unused_checks)]
         if removals is not None:
-            added += [str(place in removals), removals.get(-1 if place is None else place, "")]
+            reason = "left out" if source in data.left_out else removals.get(-1 if place is None else place, "")
+            added += [str(bool(reason)), reason]
         if has_marks:
             added.append(str(place in wrong_places))
         yield [*cells, *added]
@@ -220,6 +226,7 @@ def tabulate_sheet(data: UserData, record: SampleRecord) -> list[list[str]]:
     group_s = list_groups(data.job.dataset) if has_groups else np.arange(len(data.sources))
     if can_refit(data.job):
         _, confidence_s = list_corrected_labels(record)
+        confidence_s[record.places_m[list(record.judgement.strays)]] = 0
         open_k, parts = choose_uncertain_samples(group_s, np.where(is_checked_s, np.nan, confidence_s))
     else:
         open_k, parts = draw_random_samples(group_s, (list_given_parts(data.job.dataset) == "") & ~is_checked_s)
@@ -234,10 +241,14 @@ def tabulate_sheet(data: UserData, record: SampleRecord) -> list[list[str]]:
         "label": [data.spell(data.labels[source]) for source in sources],
         "split": parts + [data.checked_parts[data.sources[place]] for place in checked_k],
     }
+    if data.left_out or record.judgement.strays:
+        columns[LEAVE_OUT] = [""] * len(sources)
     rows = [list(columns), *map(list, zip(*columns.values(), strict=True))]
     for source, (name, part) in data.unused_checks.items():
         cells = {"source": source, "checked": data.spell(name), "label": data.spell(data.labels[source]), "split": part}
         rows.append([cells.get(column, "") for column in columns])
+    for source in sorted(data.left_out):
+        rows.append([{"source": source, LEAVE_OUT: "yes"}.get(column, "") for column in columns])
     return rows
 
 

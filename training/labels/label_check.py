@@ -59,7 +59,7 @@ def judge_in_two_fits(run: CheckedRun) -> tuple[SampleRecord, SampleRecord]:
     """Return the check of the training and validation labels, on which no test label has a bearing, and the same with
     verdicts on the test labels. Only these come from a second fit, to all samples."""
     job = run.job
-    is_solved = model_outputs.is_solved(job)  # the outputs of a ridge regression are fitted to the samples too
+    is_solved = model_outputs.is_left_out(run)  # the outputs of a ridge regression are fitted to the samples too
     outputs_SmC = None if is_solved else model_outputs.collect_outputs(run, has_early_tests=not can_refit(job))
     if can_refit(job) and not is_solved:  # test labels are checked, and enter no fit
         whole = judge_together(run, True, outputs_SmC)
@@ -167,7 +167,7 @@ def judge_by_outputs(record: SampleRecord, rule: Rule, outputs_SmC: np.ndarray) 
         )
         judge = judge_one_class if data.task.one_class else judge_findings
         judgement = judge(outputs_SmC, labels_m, is_trained_m, group_m, read_rows(job, has_test))
-        if model_outputs.is_solved(job) and judgement.is_wrong_m.any():  # wrong labels also spoil the others' outputs
+        if model_outputs.is_left_out(run) and judgement.is_wrong_m.any():  # wrong labels spoil the others' outputs
             trust_m = 1 - judgement.expected_m * judgement.is_wrong_m
             outputs_SmC = model_outputs.leave_one_out(job, trust_m, has_test, run.other_sums_S)[None].float().numpy()
             judgement = judge(outputs_SmC, labels_m, is_trained_m, group_m)

@@ -25,12 +25,14 @@ from decentralized.training.labels.misfiled_batches import Batch
 from decentralized.training.labels.sample_record import PARTS, TEST, VAL, Rule, SampleRecord, WrongCounts
 from decentralized.utils.statistics import measure_detection
 from decentralized.utils.stored.formats import FORMAT
-from decentralized.utils.stored.sentences import spell_method
+from decentralized.utils.stored.sentences import describe_judge, spell_method
 from decentralized.utils.wording import count_noun
 
 RECORDED = 50  # of the most suspicious samples, for the report
 NEXT_TO_NONE = 3, 0.005  # a number and a share of wrong labels, below both of which there seem to be none
 MOST_BATCHES = 5  # that are named
+WEAK_REFIT = 0.6  # the mean probability of a held-out checked label
+SMALLEST_PHOTOGRAPH = 16  # pixels a side
 DOMINANT = 10  # times the variance of the other values
 
 
@@ -173,7 +175,8 @@ def describe_counts(record: SampleRecord, methods: Sequence[str]) -> list[str]:
     if record.has_check:
         wrong, trained = int(record.judgement.is_wrong_m.sum()), int(record.is_wrong_n.sum())
         in_training = "" if wrong == trained else f" ({trained:,} in training)"
-        lines.append(f"the label check calls {count_noun(wrong, 'label')} wrong{in_training}")
+        check = "judge" if record.judge else "label check"
+        lines.append(f"the {check} calls {count_noun(wrong, 'label')} wrong{in_training}")
     for method in methods:
         is_harmful_n = record.harm[method].is_harmful_m
         if not is_harmful_n.any():  # perhaps the test could not be made
@@ -257,6 +260,47 @@ def describe_refuted(record: SampleRecord) -> str:
     return f"the checked samples refute the {noun} {names}: such labels count as wrong, even if a few are right"
 
 
+def describe_strays(record: SampleRecord) -> str:
+    """Return which training images may belong to none of the classes."""
+    strays = record.judgement.strays
+    if not strays:
+        return ""
+    examples = ", ".join(record.run.job.dataset.sources[record.ids_m[place]] for place in strays[:3])
+    return (
+        f"about {count_noun(len(strays), 'image')} resemble no checked one and may fit no class, such as {examples}: "
+        "to remove one, write yes under leave_out in to_check.csv or in --corrections"
+    )
+
+
+def describe_weakness(record: SampleRecord) -> str:
+    """Return a warning if the model is too unsure to judge labels well."""
+    job, judgement = record.run.job, record.judgement
+    is_weak_refit = can_refit(job) and judgement.probability_m[record.part_m == VAL].mean() < WEAK_REFIT
+    if not record.has_check or not (judgement.is_unsure or is_weak_refit):
+        return ""
+    line = "the model is often unsure, so the count of wrong labels may be far too low"
+    is_simulated = record.run.owner is None and job.config.dp_noise is None
+    is_photograph = job.dataset.pictures and min(job.dataset.inputs_n.shape[2:]) >= SMALLEST_PHOTOGRAPH
+    if is_photograph and job.dataset.task.one_class and is_simulated and record.judge is None:
+        line += ": for photographs, add --check_with hf:facebook/dinov2-small"
+    return line
+
+
+def list_caveats(record: SampleRecord) -> list[str]:
+    """List what limits a check, for every command that uses it."""
+    lines = [describe_spared(record.run.job), describe_refuted(record), describe_strays(record)]
+    if record.judgement.is_weighted:
+        lines.append("the checked samples have other class shares than the training, so the check has weighted them")
+    if (judge := record.judge) and judge.is_worse:
+        lines.append(
+            f"warning: the judge is clearly worse than stage 1 ({100 * judge.val_accuracy:.1f} against "
+            f"{100 * judge.stage1_val_accuracy:.1f} % of the validation samples): check without --check_with"
+        )
+    if record.judge and not can_refit(record.run.job):
+        lines.append("without checked labels, mistakes that many labels share stay hidden: see --checked_labels")
+    return list(filter(None, [*lines, describe_weakness(record)]))
+
+
 def describe_check(check: SampleRecord) -> list[str]:
     """Return how many labels seem wrong, and what limits that estimate."""
     job, found = check.run.job, check.judgement
@@ -271,16 +315,14 @@ def describe_check(check: SampleRecord) -> list[str]:
         lines.append(describe_wrong_counts(check.wrong_counts))
     elif job.dataset.checks is not None and not can_refit(job):
         lines.append(f"the check cannot learn from fewer than {FEWEST_TO_REFIT} checked validation samples: check more")
-    lines += filter(None, [describe_spared(job), describe_refuted(check)])
+    if check.judge:
+        lines.append(describe_judge(check.judge.name, check.judge.test_accuracy))
+    lines += list_caveats(check)
     lines += [describe_batch(batch, task) for batch in found.batches[:MOST_BATCHES]]
     if confused_count := np.count_nonzero(check.confused_class_m >= 0):
         lines.append(
             f"the column 'predicted' marks the {confused_count:,} samples in doubt; to settle it, check a few labels: "
             "docs/manual/wrong-labels.md#cheap-labels-a-few-checked"
-        )
-    if found.is_unsure:
-        lines.append(
-            "the model is often unsure, so the estimate is rough: a more accurate model finds more wrong labels"
         )
     if called and task.kind == "regression" and is_dominated(check):
         lines.append("these targets are so far off that they have spoilt the training, so the suggestions are rough: "

@@ -10,6 +10,7 @@ Legend: S states, m samples, C classes, G groups, F features of a table, K conce
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 
@@ -56,7 +57,8 @@ class Judgement:
     model recognizes too rarely to judge their labels well. ``is_unsure``: the model is too weak to rule out any.
     ``is_contradicted_m``: the model prefers another label; None for regression. ``batches``: misfiled ones, clear or
     possible, that the rates of wrong labels have missed. ``other_share_m``: of classes, the probability of the
-    likeliest other one if the label is wrong. ``rule_m``: the ``Rule`` that has decided (sample_record.py)."""
+    likeliest other one if the label is wrong. ``rule_m``: the ``Rule`` that has decided (sample_record.py).
+    ``is_weighted``: the checked samples have other class shares. ``strays``: the rows that resemble none of them."""
 
     suspicion_m: np.ndarray
     is_wrong_m: np.ndarray
@@ -69,6 +71,8 @@ class Judgement:
     batches: tuple[Batch, ...] = ()
     other_share_m: np.ndarray | None = None
     rule_m: np.ndarray | None = None
+    is_weighted: bool = False
+    strays: Sequence[int] = ()
 
     @property
     def confidence_m(self) -> np.ndarray:

@@ -58,11 +58,16 @@ def is_solved(job: Job) -> bool:
     return isinstance(load_protocol(job.config), Ridge)
 
 
+def is_left_out(run: CheckedRun) -> bool:
+    """Return whether a ridge regression judges each sample without having seen it."""
+    return run.is_of_judge or is_solved(run.job)
+
+
 def collect_outputs(run: CheckedRun, has_test: bool = True, has_early_tests: bool = True) -> np.ndarray:
     """Return the outputs [S, m, C] in float32. Raises :class:`UsageError` where they are not finite, or too many.
     Without ``has_early_tests``, only the last model reads the test samples, and the others get zeros."""
     job = run.job
-    if is_solved(job):
+    if is_left_out(run):
         return leave_one_out(job, has_test=has_test, other_sums_S=run.other_sums_S)[None].float().numpy()
     parts = list_parts(job, has_test)
     m, C = sum(len(ids) for _, ids in parts), job.dataset.task.num_outputs
@@ -96,6 +101,13 @@ def leave_one_out(
 
     Without a sample of leverage h its residual is 1 / (1 - h) times as large. That is exact for a fixed penalty and
     scale of the features, and needs the sample and the sums that workers average, no other sample."""
+    return solve_leaving_out(job, trust_m, has_test, other_sums_S)[0]
+
+
+def solve_leaving_out(
+    job: Job, trust_m: np.ndarray | None = None, has_test: bool = True, other_sums_S: Tensor | None = None
+) -> tuple[Tensor, Tensor]:
+    """Return :func:`leave_one_out`, and the layer [C, F + 1] that leaves no sample out."""
     task, C = job.samples.task, job.dataset.task.num_outputs
 
     def read_pieces() -> Iterator[tuple[Tensor, Tensor, Tensor]]:
@@ -128,4 +140,5 @@ def leave_one_out(
     if job.execution.rules.has_ridge_for_copies:
         copy_group_m = read_copy_groups(job, has_test)
         leave_twins_out(outputs_mC, read_pieces(), torch.cat(leverages), copy_group_m, solution, moments, inverse_FF)
-    return outputs_mC * (ridge.choose_scale(solution, job.execution.rules) if task.one_class else 1.0)
+    scale = ridge.choose_scale(solution, job.execution.rules) if task.one_class else 1.0
+    return outputs_mC * scale, torch.column_stack([solution.weight_CF, solution.bias_C]) * scale

@@ -15,7 +15,7 @@ import torch
 
 from decentralized.former_names import forward_names
 from decentralized.training.labels.equal_samples import find_conflicts
-from decentralized.training.labels.record_store import load_record
+from decentralized.training.labels.record_store import load_record, name_judge_suffix
 from decentralized.training.labels.sample_record import TEST, SampleRecord
 from decentralized.training.scoring.stage1 import Stage1
 from decentralized.utils.stored.tensor_files import load_tensor
@@ -66,6 +66,7 @@ def find_memorized(stage1: Stage1) -> np.ndarray:
 
 def load_choice(stage1: Stage1, path: Path, name: str, compute: Callable[[], torch.Tensor]) -> torch.Tensor:
     """Return a tensor that follows from the label check. It is stored only if that check has worked."""
+    path = path.with_stem(path.stem + name_judge_suffix(stage1))
     return compute() if load_record(stage1, is_pruning=True).failure else load_tensor(path, name, compute)
 
 

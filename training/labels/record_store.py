@@ -23,8 +23,10 @@ from decentralized.training.labels.label_check import add_test_verdicts, check_l
 from decentralized.training.labels.label_listing import describe_counts, describe_rules
 from decentralized.training.labels.label_noise import Judgement
 from decentralized.training.labels.misfiled_batches import Batch
-from decentralized.training.labels.sample_record import TEST, SampleRecord, WrongCounts
+from decentralized.training.labels.pretrained_judge import check_with_network
+from decentralized.training.labels.sample_record import TEST, JudgeResult, SampleRecord, WrongCounts
 from decentralized.training.scoring.stage1 import FinishedRun, Stage1
+from decentralized.utils.digest import digest_json
 from decentralized.utils.errors import UsageError
 from decentralized.utils.registry import is_published_data
 from decentralized.utils.stored.folder_reader import RunFolder
@@ -38,6 +40,8 @@ Parts = dict[str, dict[str, Any]]  # the fields of each part: arrays, or what JS
 def load_record(run: Run, is_pruning: bool = False) -> SampleRecord:
     """Return the record with its label check. If that fails, only a pruning goes on: its record has a ``failure``."""
     record = read_record(run, has_old_check=is_pruning)
+    if name := run.config.check_with:
+        return report_counts(record) if record.has_check else store_check(run, check_with_network(record.run, name))
     has_one_check = run.job.execution.rules.has_one_label_check
     if not has_one_check and not is_pruning:
         return replace(check_labels(run), harm=record.harm, removals=record.removals)
@@ -45,7 +49,7 @@ def load_record(run: Run, is_pruning: bool = False) -> SampleRecord:
     if is_pruning and failures:
         return replace(record, failure=failures[0])
     if record.has_check and (is_pruning or TEST in record.part_m):
-        return record
+        return report_counts(record)
     try:
         if record.has_check:
             check = add_test_verdicts(record)
@@ -59,12 +63,28 @@ def load_record(run: Run, is_pruning: bool = False) -> SampleRecord:
         warnings.warn(f"the samples are chosen without a check of the labels: {error}", stacklevel=2)
         failures.append(str(error))
         return replace(record, failure=str(error))
+    return store_check(run, check)
+
+
+def store_check(run: Run, check: SampleRecord) -> SampleRecord:
+    """Store a label check beside those of other judges, and return the record with it."""
     judgement = vars(check.judgement) | {"batches": list(map(vars, check.judgement.batches))}
     details = {"conflicts": check.conflicts, "margin_m": check.margin_m, "wrong_counts": check.wrong_counts}
-    store_parts(run, {"judgement": judgement, "details": details})
-    record = read_record(run, has_old_check=False)
-    write_counts(record)
+    ending = name_judge_suffix(run)
+    store_parts(run, {f"judgement{ending}": judgement, f"details{ending}": details | {"judge": check.judge}})
+    return report_counts(read_record(run, has_old_check=False))
+
+
+def report_counts(record: SampleRecord) -> SampleRecord:
+    """Return a record after writing its counts, once in a command. So the report follows the last judge."""
+    record.run.job.once(f"counts of {len(record.ids_m)} rows by {record.judge}", lambda: write_counts(record))
     return record
+
+
+def name_judge_suffix(run: Run) -> str:
+    """Return the ending of the stored parts and files that depend on the judge."""
+    config = run.config
+    return f"-{digest_json([config.check_with, config.has_added_checks])[:8]}" if config.check_with else ""
 
 
 def gives_test_labels_back(run: Run) -> bool:
@@ -78,18 +98,18 @@ def read_record(run: Run, has_old_check: bool = True) -> SampleRecord:
     version has pruned, although it lacks the model's probabilities."""
     parts = read_parts(run)
     has_test = run.job.execution.rules.has_one_label_check
-    if "judgement" in parts:
-        has_test = len(parts["judgement"]["is_wrong_m"]) > len(run.job.train_ids) + len(run.job.val_ids)
+    judgement, details = (parts.get(name + name_judge_suffix(run), {}) for name in ("judgement", "details"))
+    if judgement:
+        has_test = len(judgement["is_wrong_m"]) > len(run.job.train_ids) + len(run.job.val_ids)
     record = replace(
         list_samples(prepare_check(run), has_test),
         harm={name.removeprefix("harm by "): Harm(**parts[name]) for name in parts if name.startswith("harm by ")},
         removals=dict(parts["removals"]["reasons"]) if "removals" in parts else None,
     )
-    if has_old_check and "doubts" in parts:
+    if has_old_check and "doubts" in parts and not run.config.check_with:
         return legacy.recall_check(record, parts["doubts"], parts.get("labels"))
-    if "judgement" not in parts:
+    if not judgement:
         return record
-    judgement, details = parts["judgement"], parts["details"]
     batches = tuple(Batch(**batch | {"places_k": np.array(batch["places_k"])}) for batch in judgement["batches"])
     record = replace(
         record,
@@ -98,8 +118,9 @@ def read_record(run: Run, has_old_check: bool = True) -> SampleRecord:
         margin_m=details["margin_m"],
         wrong_counts=details["wrong_counts"] and WrongCounts(*details["wrong_counts"]),
         has_check=True,
+        judge=JudgeResult(*details["judge"]) if details.get("judge") else None,
     )
-    return record if run.job.execution.rules.has_own_doubts else legacy.confuse_test_rows(record)
+    return record if record.judge or run.job.execution.rules.has_own_doubts else legacy.confuse_test_rows(record)
 
 
 def store_harm(run: Run, record: SampleRecord, method: str) -> None:

@@ -50,7 +50,7 @@ class Rule(IntEnum):
     # These labels are not called wrong:
     NO_EVIDENCE = 9  # none of the three holds
     CHECKED = 10  # a person has checked it
-    SPARED = 11  # no checked validation sample has its class, and fewer than five have it as their cheap label
+    SPARED = 11  # no checked validation sample has its class, and too few have it as their cheap label
 
 
 class WrongCounts(NamedTuple):
@@ -59,6 +59,16 @@ class WrongCounts(NamedTuple):
     samples: int
     before: int
     after: int
+
+
+class JudgeResult(NamedTuple):
+    """Hold how well a pretrained judge classifies. ``is_worse``: clearly, than stage 1 on the validation samples."""
+
+    name: str
+    test_accuracy: float
+    val_accuracy: float
+    stage1_val_accuracy: float
+    is_worse: bool
 
 
 @dataclass(frozen=True)
@@ -79,6 +89,7 @@ class SampleRecord:
     has_check: bool = True  # without a label check, no label is doubted
     failure: str = ""  # why a pruning had to do without it
     old_doubts: Mapping[str, np.ndarray] = field(default_factory=dict)  # what older prunings used instead (legacy.py)
+    judge: JudgeResult | None = None  # if --check_with has replaced the run's own model (pretrained_judge.py)
 
     @property
     def is_train_m(self) -> np.ndarray:

@@ -24,6 +24,7 @@ from decentralized.data.display import as_plotted, describe_inputs
 from decentralized.former_names import forward_names
 from decentralized.pruning.selections import check_selection, choose_selection
 from decentralized.training.core.data_split import load_data
+from decentralized.training.core.judge_features import open_network, read_full_images
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.core.validation_set import (
     advise_more_validation,
@@ -48,6 +49,7 @@ from decentralized.training.scoring.score_cache import has_rows, load_pruning_sc
 from decentralized.training.scoring.scoring_needs import has_room_for_states
 from decentralized.training.setup.build import build
 from decentralized.training.storage import checkpoint
+from decentralized.training.storage.added_checks import separate_added_checks, trust_held_out_labels
 from decentralized.training.storage.resolve import find_pruning_folder, use_model_a
 from decentralized.training.storage.run_folder import find_run_folder
 from decentralized.training.storage.same_run import check_same_run
@@ -199,7 +201,7 @@ def warn_of_few_judges(config: PruningConfig, job: Job) -> None:
 
 def open_finished_run(config: PruningConfig, introduce: Introduce | None = None) -> FinishedRun:
     """Open stage 1 as :func:`open_stage1` does, whether or not its samples can be scored."""
-    config = use_model_a(config)
+    config = use_model_a(separate_added_checks(config, find_pruning_folder))
     check_packages(config)
     folder = find_pruning_folder(config)
     run_dir = RunFolder(folder).stage1.path if config.stage1_dir is None else stage1_at(config.stage1_dir)
@@ -210,6 +212,8 @@ def open_finished_run(config: PruningConfig, introduce: Introduce | None = None)
     config, summary = cast(PruningConfig, stored.config), read_result(run_dir)
     job = stored.build_job()
     check_same_run(run_dir, job)
+    if config.has_added_checks:
+        job = trust_held_out_labels(job)
     check_continuation(config, job)
     final = read_final_state(run_dir, job, summary)
     job.decisions.update(final.state.get("decisions", {}))
@@ -281,6 +285,8 @@ def run_stage1(
     def check_job(job: Job) -> None:
         check_continuation(config, job)
         scoring_needs.check_command_memory(config, job)
+        if config.check_with and config.stage == 2:  # it may fail, which must show before the training
+            open_network(config.check_with, read_full_images(job.config, job.dataset))
 
     job = prepare_run(config, run_dir, check=check_job)
     if job is None:

@@ -28,6 +28,7 @@ from pathlib import Path
 from typing import TypeVar
 
 from decentralized.training.core.data_split import resolve_workers
+from decentralized.training.storage.added_checks import separate_added_checks
 from decentralized.training.storage.legacy import use_stored_defaults
 from decentralized.training.storage.run_folder import find_run_folder, name_run
 from decentralized.training.storage.stored_corrections import use_stored_corrections
@@ -70,6 +71,7 @@ def resolve_command(config: PruningCommand, given: Given) -> PruningConfig:
     """Return the configuration that trains and scores, with the defaults of the run that the command line names."""
     own = use_model_a(use_settings_of_run(use_stored_defaults(config, given, find_pruning_folder), given))
     own = avoid_other_rules(use_stored_corrections(own, find_pruning_folder), find_pruning_folder)
+    own = separate_added_checks(own, find_pruning_folder)
     has_chosen_data = as_flags(type(own), given).keys() & {"dataset_name", "dataset_path", "config", "stage1_dir"}
     if own.stage == 2 and not has_chosen_data:
         suggest_last_run(own)
@@ -98,7 +100,7 @@ def find_run_of_main(own: PruningConfig, given: Given) -> PruningConfig | None:
         return None
     flags = as_flags(type(own), given)
     plain = use_model_a(use_stored_defaults(make_config(PruningConfig, flags, varied=True), flags, find_pruning_folder))
-    plain = avoid_other_rules(plain, find_pruning_folder)
+    plain = separate_added_checks(avoid_other_rules(plain, find_pruning_folder), find_pruning_folder)
     folder = RunFolder(find_pruning_folder(plain))
     runs = folder.locate_seeds(plain.seed, plain.seeds)
     if not all(run.stage1.is_finished for run in runs):

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import os
+import re
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
@@ -126,6 +127,15 @@ IF = When(lambda c: _uses(c, "if"), "it needs the method if (--pruning_algorithm
 OBJECTIVE = When(
     lambda c: c.audit or bool(_methods(c) - {"random", "noprune", None}),
     "it affects only the scores of samples and --audit; --edges always measures the loss",
+)
+CHECKS_LABELS = When(
+    lambda c: bool(c.wrong_labels or c.train_ratio == AUTO)
+    or (bool(_scores_that_prune(c)) and (not c.selection or get_selection_entry(c.selection).has_label_check)),
+    "no labels are checked here (add --wrong_labels relabel)",
+)
+CHECK_WITH = (
+    "a frozen pretrained network that judges the labels of images instead of stage 1: hf:NAME or timm:NAME, such as "
+    "hf:facebook/dinov2-small. Beside it, a finished run accepts an added --checked_labels val"
 )
 UNAUDITED = When(lambda c: not c.audit, "--audit includes it")
 AUDITED = When(lambda c: c.audit, "it needs --audit")
@@ -368,6 +378,17 @@ class StartFlags:
     )
 
 
+@flag_group("wrong labels", when=SCORES, changes_results=False)
+class JudgeFlags:
+    """Say which network judges the labels."""
+
+    check_with: str | None = flag(None, help=CHECK_WITH, metavar="NAME", when=CHECKS_LABELS)
+
+
+class JudgeWithAddedChecks(str):
+    """Name a judge that trusts the validation labels, although stage 1 was trained without ``--checked_labels``."""
+
+
 if TYPE_CHECKING:
     InOrder = object
 else:  # as released; new flags follow
@@ -380,8 +401,8 @@ else:  # as released; new flags follow
 
 @dataclass(frozen=True)
 class PruningConfig(
-    StartFlags, RepeatFlags, KfacFlags, DistillationFlags, LaterOptionFlags, CoverFlags, LabelFlags, AuditFlags,
-    InfluenceFlags, SelectionFlags, StageFlags, Config, InOrder,
+    JudgeFlags, StartFlags, RepeatFlags, KfacFlags, DistillationFlags, LaterOptionFlags, CoverFlags, LabelFlags,
+    AuditFlags, InfluenceFlags, SelectionFlags, StageFlags, Config, InOrder,
 ):  # fmt: skip
     """Hold the settings of a training, and of the scoring, pruning and auditing that follow it."""
 
@@ -407,6 +428,17 @@ class PruningConfig(
         """Return the method that ``--methods`` names for ``--explain``; None where the run decides."""
         is_named = self.explain and len(self.methods) == 1 and not (self.audit or self.sweep)
         return self.methods[0] if is_named else None
+
+    @property
+    def has_added_checks(self) -> bool:
+        """Return whether ``--checked_labels val`` was added to a finished run (training/storage/added_checks.py)."""
+        return isinstance(self.check_with, JudgeWithAddedChecks)
+
+    @property
+    def judge(self) -> str:
+        """Return the short name of the judge in folders and legends; empty without one."""
+        name = re.sub(r"[^\w.-]", "-", re.split(r"[:/\\]", (self.check_with or "").rstrip("/\\"))[-1])
+        return f"{name}+val" if self.has_added_checks else name
 
     @property
     def changes_for_model_b(self) -> dict[str, Any]:
@@ -473,6 +505,10 @@ class PruningConfig(
                 "or --explain in a command of its own."
             )
         self._check_selection()
+        if self.check_with is not None and not self.check_with.startswith(("hf:", "timm:")):
+            raise UsageError(f"--check_with {self.check_with}: give hf:NAME or timm:NAME, a pretrained network.")
+        if self.check_with and self.dp_noise is not None:
+            raise UsageError("--check_with cannot be combined with --dp_noise, whose guarantee would not cover it.")
         if self.distill:
             self.check_distillation("--distill")
         if self.is_continued and (obstacle := self.find_continuation_obstacle()):

@@ -151,6 +151,9 @@ class Comparison(TypedDict):
     no_harm: list[str] | None
     missed_classes: list[str] | None
     refits: dict[str, Refit] | None
+    judge: str | None
+    judge_accuracy: float | None
+    removed_by: dict[str, Count] | None
     saved: dict[str, list[Count]] | None
     doubt: str | None
     is_guessing: bool | None
@@ -177,6 +180,9 @@ class ExperimentStage(TypedDict):
     check_failure: str | None  # why the labels were not checked
     no_harm: list[str] | None  # what follows where the test of harm has found nothing
     is_reweighted: bool | None  # unlike in stage 1, its workers count by their samples
+    judge: str | None  # of --check_with
+    judge_accuracy: float | None
+    removed_by: dict[str, Count] | None  # the judge, and the scores
     is_auto: bool | None  # its share is what --train_ratio auto has left
 
 

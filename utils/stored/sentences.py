@@ -255,7 +255,19 @@ def name_pruning(pruning: Mapping[str, Any]) -> str:
         name += f" in {pruning['steps']} steps"
     if pruning.get("folds", 1) > 1:
         name += f" by {pruning['folds']} folds"
+    if judge := pruning.get("judge"):
+        name += f", judged by {judge}"
     return name
+
+
+def describe_judge(name: str, accuracy: float) -> str:
+    """Return how well a pretrained judge classifies. It may be a better model than any stage."""
+    return f"the judge {name} itself has a test accuracy of {100 * accuracy:.1f} %"
+
+
+def describe_removers(counts: Mapping[str, int]) -> str:
+    """Return how many samples went by a pretrained judge, and how many by the scores."""
+    return f"{count_noun(counts['judge'], 'sample')} went by the judge, and {counts['scores']:,} more by the scores"
 
 
 def format_share(share: Share) -> str:
@@ -358,6 +370,8 @@ def _list_caveats(record: Mapping[str, Any]) -> list[str]:
     caveats = describe_missed_classes(record.get("missed_classes") or ())
     if record.get("is_distilled"):
         caveats.append(STILL_ACTING)
+    if record.get("removed_by"):
+        caveats.append(describe_removers(record["removed_by"]))
     caveats += _describe_missing_evidence(record)
     if record.get("is_reweighted"):
         caveats.append(REWEIGHTED)
@@ -565,7 +579,7 @@ def _tabulate_stages(record: Mapping[str, Any], metric: Metric) -> list[list[str
     stages = {
         "stage1": ("all samples", samples),
         "equal_steps": (EQUAL_STEPS, samples),
-        "stage2": (f"{name_pruning(record)}, {_name_share(record)}", kept),
+        "stage2": (f"{name_pruning({**record, 'judge': None})}, {_name_share(record)}", kept),
         "control": (f"random, {_name_share(record)}", kept),
     }
 
@@ -579,6 +593,8 @@ def _tabulate_stages(record: Mapping[str, Any], metric: Metric) -> list[list[str
         results = [(shown, f"test_{shown.name}") for shown in (metric, LOSS)]
         cells = [format_value(shown, refit[key], refit.get(f"{key}_std")) for shown, key in results]
         rows.append([REFITS[name], "" if name == "alone" else samples, *cells])
+    if record.get("judge"):
+        rows.append([f"the judge itself, {record['judge']}", "", metric.format(record["judge_accuracy"]), ""])
     return [row for row in rows if row[2]]
 
 

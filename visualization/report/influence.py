@@ -161,7 +161,13 @@ def pruned(run: Records, metric: Measure, drawn: Sequence[Picture]) -> list[Any]
         for record in run.comparisons:
             for name, refit in (record["refits"] or {}).items():
                 accuracy = refit["test_accuracy"]
-                rows.append([REFITS[name], Cell(metric.text(accuracy), accuracy), "", "", ""])
+                judge = f", judged by {record['judge']}" if record["judge"] and name == "stage2" else ""
+                row = [REFITS[name] + judge, Cell(metric.text(accuracy), accuracy), "", "", ""]
+                if row not in rows:
+                    rows.append(row)
+        judges = {record["judge"]: record["judge_accuracy"] for record in run.comparisons if record["judge"]}
+        for judge, accuracy in judges.items():
+            rows.append([f"the judge itself, {judge}", Cell(metric.text(accuracy), accuracy), "", "", ""])
         spread = "interval" if run.comparisons[0]["seeds"] == 1 else "mean ± standard deviation"
         head = ["run", f"test {metric.words}", spread, "against random pruning", "against no pruning"]
         parts.append(Table("Models after pruning and retraining", head, rows))

@@ -1,0 +1,113 @@
+"""--check_with, by a tiny network with random weights on images that differ in their colour."""
+
+import numpy as np
+import pandas as pd
+import pytest
+import torch
+from PIL import Image
+from scipy.special import expit
+
+import decentralized as dl
+from decentralized import check_labels, main_pruned
+from decentralized.training.core import judge_features
+from decentralized.training.labels import pretrained_judge
+from decentralized.visualization.report import write_report
+from tests.command import arguments, load, prune, read_files, refused, train
+from tests.networks.test_published_networks import publish
+
+COLOURS = ("red", "green", "blue")
+
+
+@pytest.fixture(scope="module")
+def judge(tmp_path_factory):
+    folder = tmp_path_factory.mktemp("judge") / "tiny"
+    publish(folder, "dinov2")
+    return f"hf:{folder}"
+
+
+@pytest.fixture(scope="module")
+def photos(tmp_path_factory):
+    """Return the flags of a folder in which every fifth training image is misfiled. Its name has its true class."""
+    folder, generator = tmp_path_factory.mktemp("photos"), np.random.default_rng(0)
+    for i, part in enumerate(["train"] * 300 + ["val"] * 60 + ["test"] * 60):
+        is_misfiled = part == "train" and i % 5 == 0
+        path = folder / part / COLOURS[(i + is_misfiled) % 3] / f"{COLOURS[i % 3]}_{i}.png"
+        path.parent.mkdir(parents=True, exist_ok=True)
+        blocks = generator.uniform(0, 100, (4, 4, 3)) + 120 * np.eye(3)[i % 3]
+        Image.fromarray(blocks.astype("uint8")).resize((24, 24)).save(path)
+    return "--dataset_path", folder, "--image_size", 8
+
+
+@pytest.mark.slow
+def test_it_judges_a_finished_run_of_the_last_release_beside_its_own_check(judge, photos, tmp_path, capsys):
+    stage = train(tmp_path, *photos, "--rules", 15)
+    run, before = stage.parent, read_files(stage)
+    words = ["--stage1_dir", run, "--no-plots", "--quiet", "--no-control"]
+    judged = ["--check_with", judge, "--checked_labels", "val"]
+    auto = ["--pruning_algorithm", "if", "--train_ratio", "auto"]
+    for flags in auto, [*auto, *judged], ["--wrong_labels", "relabel", "--stage2_from", "stage1", *judged]:
+        assert main_pruned.main([*words, *flags]) == 0
+    output = "".join(capsys.readouterr())
+    assert "the judge itself, tiny+val" in output and "60 samples went by the judge" in output
+    assert "stay hidden" not in output and "clearly worse" not in output
+    assert read_files(stage) == before and "judge" not in load(run / "comparison_if_auto.json")
+    assert load(run / "comparison_if_auto_by_tiny+val.json")["judge_accuracy"] == 1
+    assert (run / "refit_stage2_relabel_by_tiny+val_continued").is_dir()
+    cleaned = pd.read_csv(run / "cleaned.csv")
+    assert (cleaned.corrected_label == cleaned.source.str.extract(r"([a-z]+)_\d")[0]).all()
+    assert "the judge itself" in write_report(run, stage).read_text()
+
+    assert check_labels.main([run, "--check_with", judge, "--no-plots"]) == 0
+    output = capsys.readouterr().out
+    assert "stay hidden" in output and f"--check_with {judge} --wrong_labels drop" in output
+    table = dl.open(run).check_labels(check_with=judge, checked_labels="val")
+    assert table.attrs["suspects"] == 60
+
+
+@pytest.mark.slow
+def test_it_reads_the_files_and_judges_flipped_labels_in_an_experiment(judge, photos, tmp_path, monkeypatch, capsys):
+    shapes = []
+    load_network = judge_features.load_hub_network
+    monkeypatch.setattr(judge_features, "load_hub_network", lambda *both: shapes.append(both[1]) or load_network(*both))
+    flags = "--flip_labels 0.1 --checked_labels val --pruning_algorithm if el2n --train_ratio auto --no-control"
+    run = prune(tmp_path, *photos, "--check_with", judge, *flags.split())
+    assert set(shapes) == {(3, 24, 24)} and "the judge tiny itself" in capsys.readouterr().out
+    scores = pd.read_csv(run / "scores.csv")
+    assert (scores.is_wrong_if == (scores.label != scores.source.str.extract(r"([a-z]+)_\d")[0])).all()
+
+
+@pytest.mark.slow
+def test_a_blind_judge_is_named_and_a_drawn_validation_set_is_not_trusted(photos, tmp_path, monkeypatch, capsys):
+    noise = torch.randn(300, 4, generator=torch.Generator().manual_seed(0))
+    monkeypatch.setattr(pretrained_judge, "compute_features", lambda *_: noise)
+    stage = train(tmp_path, "--dataset_path", photos[1] / "train", "--image_size", 8, "--val_fraction", 0.3)
+    words = [stage, "--check_with", "hf:blind", "--no-plots"]
+    assert check_labels.main(words) == 0 and "clearly worse than stage 1" in capsys.readouterr().out
+    assert "drew its validation samples" in refused(capsys, check_labels.main([*words, "--checked_labels", "val"]))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "flags, cause",
+    [
+        ("resnet18", "give hf:NAME or timm:NAME"),
+        ("timm:resnet17", "unknown network of timm"),
+        ("timm:resnet18 --dp_noise 1", "--dp_noise"),
+        ("timm:resnet18 --dataset_name air --model lstm --partition iid", "needs grey or colour images"),
+    ],
+)
+def test_what_cannot_be_judged_is_refused_before_stage_1(flags, cause, tmp_path, capsys):
+    words = arguments(tmp_path, "--wrong_labels", "drop", "--check_with", *flags.split())
+    assert cause in refused(capsys, main_pruned.main(words)) and not list(tmp_path.rglob("metrics.jsonl"))
+
+
+@pytest.mark.parametrize("side, own, stride, chosen", [(32, 518, 14, 98), (32, 224, 32, 96), (900, 518, 14, 224)])
+def test_small_images_are_enlarged_to_about_100_pixels(side, own, stride, chosen):
+    assert judge_features.choose_side((3, side, side), own, stride) == chosen
+
+
+def test_the_checked_samples_raise_the_estimate_by_a_quarter_at_most():
+    odds = np.linspace(-6, 2, 100)
+    rate = expit(odds).mean()
+    for asked, reached in (0.5, 1), (1.1, 1.1), (3, 1.25):
+        assert expit(odds + pretrained_judge.find_shift(odds, asked * rate)).mean() == pytest.approx(reached * rate)

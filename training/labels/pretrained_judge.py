@@ -1,0 +1,134 @@
+"""Judge the labels of a run by a frozen pretrained network (``--check_with``), instead of by its own model.
+
+A ridge regression on that network's features predicts each label from all other samples. The usual rules then decide.
+With checked labels, three things differ (docs/measurements/labels-results.md):
+
+1. No further evidence is needed, because this judge has memorized nothing.
+2. A label is wrong if that is likelier than not. Among many classes, no single other one need be likelier than it.
+3. People confuse what looks alike, so the estimated number of mistakes is too low. The checked samples correct it.
+
+Legend: m samples (training, validation, test), n training samples, k of them, v validation samples, C classes,
+F features, A = F + 1 with a bias.
+"""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import numpy as np
+import torch
+from scipy.optimize import brentq
+from scipy.special import expit
+from scipy.stats import binom
+from torch import Tensor
+
+from decentralized.data.core.batches import FeatureSamples
+from decentralized.training.core.frozen_features import CONSTANT
+from decentralized.training.core.judge_features import compute_features
+from decentralized.training.labels.checked_judgement import Refitted, can_refit, judge_by_refit
+from decentralized.training.labels.checked_run import CheckedRun
+from decentralized.training.labels.label_check import check_task, judge_labels, list_samples, measure_margins
+from decentralized.training.labels.label_noise import Judgement
+from decentralized.training.labels.model_outputs import solve_leaving_out
+from decentralized.training.labels.sample_record import TEST, VAL, JudgeResult, Rule, SampleRecord
+from decentralized.utils.stored.formats import FORMAT, Rules
+from decentralized.utils.stored.stopwatch import CHOOSING, count_time
+from decentralized.workers.evaluation import compute_outputs
+
+MOST_RAISE = 1.25  # of the estimated number of mistakes, so that noise in the checked samples cannot invent any
+MOST_SHIFT = 1.0  # of the log odds of each label
+CHANCE = 0.05  # below it, the judge is clearly worse than stage 1
+
+
+@count_time(CHOOSING)
+def check_with_network(run: CheckedRun, name: str) -> SampleRecord:
+    """Return the record of a run with the verdicts of this network, and with its own results."""
+    job = run.job
+    check_task(job.dataset.task)
+    n = len(job.train_ids)
+    features_mF = compute_features(job, name)
+    features_mF = (features_mF - features_mF[:n].mean(0)) / features_mF[:n].std(0).clamp(min=CONSTANT)
+    judge = replace_inputs(run, features_mF)
+
+    if can_refit(job):
+        record = list_samples(judge, has_test=True)
+        left_out_mC, layer_CA = solve_leaving_out(judge.job, trust_m=record.is_train_m)
+        refitted = judge_by_refit(judge, layer_CA, features_mF, left_out_mC[:n].float(), record.labels_m)
+        logits_mC = refitted.logits_mC
+        record = replace(
+            record,
+            judgement=revise_verdicts(refitted, record),
+            margin_m=measure_margins(logits_mC.numpy(), record.labels_m),
+            wrong_counts=refitted.wrong_counts,
+            has_check=True,
+        )
+    else:
+        record = judge_labels(judge)
+        logits_mC, _ = solve_leaving_out(judge.job, trust_m=record.is_train_m & ~record.judgement.is_wrong_m)
+
+    record = replace(record, run=run)
+    return replace(record, judge=measure_judge(record, name, logits_mC.argmax(1).numpy()))
+
+
+def replace_inputs(run: CheckedRun, features_mF: Tensor) -> CheckedRun:
+    """Return the run with features for its images. It follows today's rules, since no older format had a judge."""
+    job, data = run.job, run.job.dataset
+    ids = torch.cat([job.train_ids, job.val_ids])
+    by_id = features_mF.new_zeros(len(data.targets_n), features_mF.shape[1])
+    by_id[ids] = features_mF[: len(ids)]
+    samples, test_samples = (
+        FeatureSamples(features, labels, torch.zeros(1), torch.ones(1), task=data.task)
+        for features, labels in ((by_id, data.targets_n), (features_mF[len(ids) :], data.test_targets_m))
+    )
+    execution = replace(job.execution, rules=Rules(FORMAT))
+    job = replace(job, samples=samples, test_samples=test_samples, execution=execution)
+    return replace(run, job=job, is_of_judge=True)
+
+
+def revise_verdicts(refitted: Refitted, record: SampleRecord) -> Judgement:
+    """Return the verdicts of a refit with the points 2 and 3 above."""
+    judgement = refitted.judgement
+    is_estimated_m = judgement.rule_m == Rule.ESTIMATED_MISTAKES
+    odds_m = judgement.suspicion_m.copy()
+    if is_estimated_m.any() and not judgement.is_weighted:
+        # Right labels are about as probable as checked ones. What the mean lacks must come from wrong labels.
+        probability_m = judgement.probability_m
+        least_rate = 1 - probability_m[is_estimated_m].mean() / probability_m[record.part_m == VAL].mean()
+        odds_m[is_estimated_m] += find_shift(odds_m[is_estimated_m], least_rate)
+
+    others_mC = refitted.true_mC.numpy().copy()
+    others_mC[np.arange(len(odds_m)), record.labels_m] = 0
+    is_wrong_m = odds_m > 0
+    suggested_m = np.where(is_wrong_m, others_mC.argmax(1), record.labels_m)
+    return replace(
+        judgement, suspicion_m=odds_m, is_wrong_m=is_wrong_m, suggested_m=suggested_m, expected_m=expit(odds_m)
+    )
+
+
+def find_shift(odds_k: np.ndarray, least_rate: float) -> float:
+    """Return what the log odds of being wrong need, so that this share of the labels is expected to be."""
+    rate = min(least_rate, MOST_RAISE * expit(odds_k).mean())
+
+    def measure_excess(shift: float) -> float:
+        return expit(odds_k + shift).mean() - rate
+
+    if measure_excess(0) >= 0:
+        return 0.0
+    return MOST_SHIFT if measure_excess(MOST_SHIFT) <= 0 else brentq(measure_excess, 0, MOST_SHIFT)
+
+
+def measure_judge(record: SampleRecord, name: str, predicted_m: np.ndarray) -> JudgeResult:
+    """Test the judge as a classifier, and compare it with stage 1 by a sign test on the validation samples."""
+    job = record.run.job
+    is_right_m = predicted_m == record.labels_m
+    is_right_v = is_right_m[record.part_m == VAL]
+    outputs_vC = compute_outputs(job.engine, record.run.read_final_models(), job.samples, job.val_ids).mean(0)
+    is_stage1_right_v = outputs_vC.argmax(1).cpu().numpy() == record.labels_m[record.part_m == VAL]
+    wins = (is_right_v & ~is_stage1_right_v).sum()
+    return JudgeResult(
+        name=name,
+        test_accuracy=float(is_right_m[record.part_m == TEST].mean()),
+        val_accuracy=float(is_right_v.mean()),
+        stage1_val_accuracy=float(is_stage1_right_v.mean()),
+        is_worse=bool(binom.cdf(wins, (is_right_v != is_stage1_right_v).sum(), 0.5) < CHANCE),
+    )
