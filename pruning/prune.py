@@ -22,7 +22,7 @@ from decentralized.pruning.rules.stored_harm import explain_missing_harm
 from decentralized.pruning.score_table import write_score_table
 from decentralized.pruning.stage2.stage2_record import describe_check_failure, describe_selection
 from decentralized.pruning.stage2.stage2_run import Trained
-from decentralized.pruning.stage2.stage_comparison import describe_training_change
+from decentralized.pruning.stage2.stage_comparison import describe_judging, describe_training_change
 from decentralized.training.core.validation_set import advise_more_validation
 from decentralized.training.scoring.reliability import doubt_scores
 from decentralized.training.scoring.score_cache import load_scores, select_fold
@@ -72,6 +72,7 @@ def sweep(stage1: Stage1) -> dict[str, Any]:
     for method in config.methods:
         record |= describe_selection(stage1, method, *config.sweep)
         record |= describe_check_failure(stage1, method, min(config.sweep))
+        record |= describe_judging(stage1, method, min(config.sweep))
         record |= explain_missing_harm(stage1, method, min(config.sweep))
     write_sweep(stage1.folder, record)
     write_score_table(stage1)

@@ -62,6 +62,8 @@ def publish_pruned_data(stage1: Stage1) -> list[str]:
     if not stage1.job.dataset.task.one_class or not stage1.job.execution.rules.has_one_label_check:
         return []
     record = read_record(stage1)
+    if stage1.config.check_with and not record.has_check:  # the flag had no effect
+        record = read_record(replace(stage1, config=replace(stage1.config, check_with=None)))
     if not record.has_check and (suggestions := read_parts(stage1).get("labels")):  # of an older version's check
         record = apply_suggestions(record, **suggestions)
     return publish_record(stage1, record)

@@ -386,6 +386,8 @@ def _elsewhere(cell: Cell) -> dict[str, Any]:
     if getattr(config, "stage1_dir", None):
         paths |= absolute(config, "stage1_dir")
     own = config.to_json() | paths | {"quiet": True, "cluster": None, "cluster_options": None}
+    if getattr(config, "has_added_checks", False):  # JSON would lose them
+        own["checked_labels"] = "val"
     if isinstance(config.model, ProvisionalName):  # JSON would make it final
         from decentralized.training.core.data_split import resolve_workers
 

@@ -74,7 +74,10 @@ def match_corrections(file: CorrectionFile, data: Arrays) -> Corrections:
     first_lines: dict[int, int] = {}
     faults = []
     num_moved = 0
+    left_by_sheet = NameIndex(data.checks.left_out if data.checks else ())
     for row in file.rows:
+        if left_by_sheet.find(row.source):
+            continue
         try:
             places = select_by_label(row, samples.find(row), old_labels_s, reader)
             place = places[0]

@@ -31,6 +31,8 @@ from decentralized.pruning.stage2.stage2_run import Trained, is_control_reweight
 from decentralized.pruning.stage2.stage_comparison import describe_training_change, measure_difference
 from decentralized.training.core.data_split import load_data
 from decentralized.training.core.prepared_job import Job
+from decentralized.training.labels.label_listing import list_caveats
+from decentralized.training.labels.record_store import load_record
 from decentralized.training.measuring.guessing import is_guessing
 from decentralized.training.scoring.own_methods import (
     digest_method,
@@ -43,6 +45,7 @@ from decentralized.training.scoring.reliability import introduce_pruning, warn_o
 from decentralized.training.scoring.score_cache import load_pruning_scores
 from decentralized.training.scoring.scoring_needs import plan_for_methods
 from decentralized.training.scoring.stage1 import Stage1, check_scorable, open_stage1, run_stage1
+from decentralized.training.storage.added_checks import separate_added_checks
 from decentralized.training.storage.resolve import find_pruning_folder, use_model_a
 from decentralized.training.storage.run_folder import lock_run_folder
 from decentralized.utils.config.pruning_flags import PruningConfig
@@ -133,6 +136,7 @@ class Prunings:
         """Train, score and prune with one setting and one seed. Return the stages that the table compares."""
         # In another process, too, the user has named this code.
         allow_all(value for change in self.changes for value in change.values() if is_own(value))
+        config = separate_added_checks(config, find_pruning_folder)
         for pruning in self.configure(use_model_a(config)):
             check_scorable(pruning)
         config = plan_for_methods(use_model_a(config), self.list_methods(config))
@@ -218,12 +222,14 @@ def describe_method(stage1: Stage1, comparison: dict[str, Any]) -> dict[str, Any
     }
 
 
-def describe_choice(stage1: Stage1, method: str, kept_ids: np.ndarray) -> dict[str, str]:
-    """Return the notes of the table on a pruning: why wrong labels have stayed, and what ties have decided."""
+def describe_choice(stage1: Stage1, method: str, kept_ids: np.ndarray) -> dict[str, Any]:
+    """Return the table's notes on a pruning: the check's limits, why wrong labels stay, and what ties have decided."""
     ratio = stage1.config.train_ratio
     scores_n = load_pruning_scores(stage1, method)
-    notes = {}
+    notes: dict[str, Any] = {}
     if get_selection_entry(stage1.selection).has_label_check:
+        if caveats := list_caveats(load_record(stage1, is_pruning=True)):
+            notes["check_notes"] = caveats
         unsound = list_unsound(stage1, method, stage1.selection, scores_n)
         if np.isin(np.concatenate(unsound), kept_ids).any():
             notes["label_note"] = describe_unsound(stage1, *unsound, kept_ids, ratio)

@@ -106,8 +106,9 @@ def compare_stages(
         record |= explain_missing_harm(stage1, method, ratio)
         if doubt := doubt_pruning_scores(stage1, method):
             record["doubt"] = doubt
-    if method != "random" and name_judge(stage1.config, method, ratio):
-        record |= describe_judging(stage1, method, run_dir)
+    record |= describe_judging(stage1, method, ratio)
+    if "judge" in record and method not in UNSCORED:
+        record["removed_by"] = count_removers(stage1, run_dir)
     if missed := list_missed_classes(summary):
         record["missed_classes"] = missed
     if is_guessing(stage1.job.dataset, before):
@@ -117,16 +118,20 @@ def compare_stages(
     return record
 
 
-def describe_judging(stage1: Stage1 | FinishedRun, method: str, run_dir: Path) -> dict[str, Any]:
-    """Return the judge's own accuracy, and how many samples of a pruning went by it and by the scores."""
-    record = load_record(stage1, is_pruning=True)
-    assert record.judge is not None
-    entries: dict[str, Any] = {"judge": stage1.config.judge, "judge_accuracy": record.judge.test_accuracy}
+def describe_judging(stage1: Stage1 | FinishedRun, method: str, ratio: Share) -> dict[str, Any]:
+    """Return the name and the own accuracy of the pretrained judge of a stage 2, if it has one."""
+    if method == "random" or not name_judge(stage1.config, method, ratio):
+        return {}
+    judge = load_record(stage1, is_pruning=True).judge
+    assert judge is not None
+    return {"judge": stage1.config.judge, "judge_accuracy": judge.test_accuracy}
+
+
+def count_removers(stage1: Stage1 | FinishedRun, run_dir: Path) -> dict[str, int]:
+    """Count the removed samples whose label the judge calls wrong, and the others, which the scores have chosen."""
     removed = np.setdiff1d(stage1.job.train_ids.numpy(), np.concatenate(read_partition(run_dir)))
-    if len(removed) and method not in UNSCORED:
-        by_judge = int(record.is_wrong_n[removed].sum())
-        entries["removed_by"] = {"judge": by_judge, "scores": len(removed) - by_judge}
-    return entries
+    by_judge = int(load_record(stage1, is_pruning=True).is_wrong_n[removed].sum())
+    return {"judge": by_judge, "scores": len(removed) - by_judge}
 
 
 def _name_stage(stage: Path, folder: Path) -> str:

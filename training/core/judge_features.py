@@ -8,13 +8,17 @@ from __future__ import annotations
 import contextlib
 import dataclasses
 import re
+import statistics
+from pathlib import Path
 from typing import Any
 
 import torch
+from PIL import Image
 from torch import Tensor
 
 from decentralized.data.core.arrays import Arrays
 from decentralized.data.core.batches import Samples
+from decentralized.data.readers.image_files import NeedsImageSize
 from decentralized.networks import load_model
 from decentralized.networks.architectures.hub_wrappers import Processor
 from decentralized.networks.input_size import read_input_size, read_required_size
@@ -29,6 +33,7 @@ from decentralized.utils.stored.formats import FORMAT
 
 SMALLEST_SIDE = 100  # smaller images are enlarged to about this; 224 pixels would cost five times as much
 LARGEST_SIDE = 224
+MEASURED_FILES = 50
 STRIDE = 32  # of a network without patches
 
 
@@ -66,7 +71,21 @@ def read_full_images(config: Config, data: Arrays) -> Arrays:
     check_judged_data(data)
     if not (config.image_size or config.weights) or min(data.inputs_n.shape[2:]) >= LARGEST_SIDE:
         return data
-    return load_data(plain, image_size=LARGEST_SIDE, may_stay_small=True)
+    side = min(max(SMALLEST_SIDE, measure_usual_side(config, data)), LARGEST_SIDE)
+    try:
+        return load_data(plain, image_size=side, may_stay_small=True)
+    except NeedsImageSize as error:
+        raise UsageError(f"--check_with cannot hold all images at {side} pixels in memory: use fewer.") from error
+
+
+def measure_usual_side(config: Config, data: Arrays) -> int:
+    """Return the median longer side of some image files. Images that are no files may have any size."""
+    sides = []
+    for source in data.sources[:: max(1, len(data.sources) // MEASURED_FILES)]:
+        path = Path(config.dataset_path or "").expanduser() / source
+        with contextlib.suppress(OSError, ValueError), Image.open(path) as image:
+            sides.append(max(image.size))
+    return statistics.median_high(sides or [LARGEST_SIDE])
 
 
 def match_samples(data: Arrays, images: Arrays) -> Tensor:

@@ -203,7 +203,9 @@ def read_user_rows(data: UserData) -> tuple[list[str], list[tuple[str, list[str]
         columns = {"source": list(data.sources), **data.show_samples(np.arange(len(data.sources)))}
         pairs = zip(data.sources, list_labels(data.job), strict=True)
         columns["label"] = [data.labels[source] or data.job.dataset.task.names[c] for source, c in pairs]
-        return list(columns), [(cells[0], list(cells)) for cells in zip(*columns.values(), strict=True)]
+        rows = [(cells[0], list(cells)) for cells in zip(*columns.values(), strict=True)]
+        rows += [(source, [source, *[""] * (len(columns) - 1)]) for source in sorted(data.left_out)]
+        return list(columns), rows
     files = [read_as_typed(source) for source in data.table.sources]
     if len(files) == 1:
         return files[0][0], list(files[0][1].items())

@@ -176,6 +176,7 @@ class ExperimentStage(TypedDict):
     over_random_scores: Estimate | None
     flipped: Count | None  # labels that were flipped on purpose, among its samples
     label_note: str | None  # why labels that seem wrong have stayed
+    check_notes: list[str] | None  # what limits the label check
     tie_note: str | None  # how many of the kept samples ties have decided
     check_failure: str | None  # why the labels were not checked
     no_harm: list[str] | None  # what follows where the test of harm has found nothing
@@ -308,6 +309,8 @@ class Sweep(TypedDict):
     models: list[str] | None
     is_distilled: bool | None
     is_continued: bool | None
+    judge: str | None
+    judge_accuracy: float | None
     no_harm: list[str] | None
     trainings: float | None
     seeds: Positive | None

@@ -625,6 +625,8 @@ def list_sweep_notes(record: Mapping[str, Any], has_advice: bool = True) -> list
     """Return the lines under the table of a sweep: how its stages 2 were trained, what they cost, and advice."""
     smallest = min(record["ratios"], default=1)
     lines = _describe_missing_evidence(record)
+    if record.get("judge"):
+        lines.append(describe_judge(record["judge"], record["judge_accuracy"]))
     if training := describe_stage2_training(record):
         lines.append(f"the pruned runs were trained with {training}")
     if has_too_few_seeds(record):

@@ -41,7 +41,7 @@ def survey_targets(batches: Iterable[Tensor], samples: int) -> TargetSurvey:
         targets_BC = targets_B.reshape(len(targets_B), -1).double()
         is_counted_BC = targets_BC != IGNORED
         survey.non_binary += list_rows((is_counted_BC & (targets_BC != 0) & (targets_BC != 1)).any(1))
-        survey.unnormalized += list_rows(is_counted_BC.any(1) & ~find_distributions(targets_BC))
+        survey.unnormalized += list_rows(is_counted_BC.any(1) & ~find_distributions(targets_BC * is_counted_BC))
         survey.empty += list_rows((targets_BC == 0).all(1))
         if not survey.are_few(survey.non_binary) and not survey.are_few(survey.unnormalized):
             break

@@ -64,5 +64,7 @@ def test_a_sheet_leaves_rows_out_and_the_next_sheet_repeats_that(tmp_path, monke
         assert main_pruned.main([*words, path, "--run_name", name]) == 0
         assert sheet.source[:15].isin(read_sources(tmp_path / name / "stage1")).tolist() == [False] * 10 + [True] * 5
         assert pd.read_csv(f"{name}/cleaned.csv").is_removed.tolist() == [True] * 10 + [False] * 390
+    sheet[:1].assign(label=table.label[0], suggested="").to_csv("fix.csv", index=False)
+    assert main_pruned.main([*words, "sheet.csv", "--corrections", "fix.csv"]) == 0
     sheet.assign(**{"Leave out": "perhaps"}).to_csv("sheet.csv", index=False)
     assert "write yes, or nothing" in refused(capsys, main_pruned.main([*words, "sheet.csv"]))

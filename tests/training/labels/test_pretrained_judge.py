@@ -1,5 +1,8 @@
 """--check_with, by a tiny network with random weights on images that differ in their colour."""
 
+import json
+import shutil
+
 import numpy as np
 import pandas as pd
 import pytest
@@ -9,8 +12,12 @@ from scipy.special import expit
 
 import decentralized as dl
 from decentralized import check_labels, main_pruned
+from decentralized.pruning.experiment.pruning_grid import plan_experiment
+from decentralized.training import grid
 from decentralized.training.core import judge_features
+from decentralized.training.core.data_split import load_data
 from decentralized.training.labels import pretrained_judge
+from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.visualization.report import write_report
 from tests.command import arguments, load, prune, read_files, refused, train
 from tests.networks.test_published_networks import publish
@@ -74,6 +81,24 @@ def test_it_reads_the_files_and_judges_flipped_labels_in_an_experiment(judge, ph
     assert set(shapes) == {(3, 24, 24)} and "the judge tiny itself" in capsys.readouterr().out
     scores = pd.read_csv(run / "scores.csv")
     assert (scores.is_wrong_if == (scores.label != scores.source.str.extract(r"([a-z]+)_\d")[0])).all()
+
+
+@pytest.mark.slow
+def test_added_checks_reach_another_process(judge, photos, tmp_path):
+    train(tmp_path, *photos)
+    flags = "--checked_labels val --pruning_algorithm if el2n --train_ratio auto --no-control".split()
+    plan = plan_experiment(arguments(tmp_path, *photos, "--check_with", judge, *flags))
+    text = json.dumps(grid._elsewhere(plan.cells[0]))
+    answer = json.loads(grid.run_text(plan.prunings.run_cell, PruningConfig, text))
+    assert answer["result"]["stages"][-1]["judge"] == "tiny+val"
+
+
+@pytest.mark.slow
+def test_one_image_of_another_size_does_not_enlarge_all(photos, tmp_path):
+    folder = shutil.copytree(photos[1] / "val", tmp_path / "mixed")
+    Image.new("RGB", (300, 200), "red").save(folder / "red/large.png")
+    config = PruningConfig(dataset_name="imagefolder", dataset_path=str(folder), image_size=8)
+    assert judge_features.read_full_images(config, load_data(config)).inputs_n.shape[2:] == (100, 100)
 
 
 @pytest.mark.slow
