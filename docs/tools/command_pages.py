@@ -288,7 +288,7 @@ def format_dependent_defaults() -> str:
     """Return the table of the defaults that follow from one choice of data, network, algorithm or recipe."""
     cases: list[dict[str, Any]] = [{"dataset_name": name} for name in OF_DATA]
     cases += [{"model": name} for name in (*OF_NETWORKS, *QUICK_NETWORKS, *FROM_RANDOM_WEIGHTS, "hf:NAME")]
-    cases += [{"model": "resnet18", "pretrained": True}]
+    cases += [{"model": "resnet18", "pretrained": True}, {"model": "hf:NAME", "trainable": "all"}]
     cases += [{"trainable": "lora"}, {"partition": "natural"}, {"protocol": "ridge"}]
     cases += [{"recipe": name} for name in RECIPES]
     rows = [[format_settings(given), format_settings(Config.choose_defaults(given))] for given in cases]

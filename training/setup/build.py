@@ -49,12 +49,12 @@ from decentralized.training.setup.execution import (
 )
 from decentralized.training.setup.privacy import by_chance, make_private, privacy_of
 from decentralized.training.setup.stage_plan import record_of, stages_of
-from decentralized.training.setup.start_weights import keep_outputs, lengthen_texts, load_weights, zero_new_heads
+from decentralized.training.setup.start_weights import keep_outputs, lengthen_texts, load_weights, start_new_head
 from decentralized.utils.args import Config
 from decentralized.utils.config.algorithm_flags import ShapeFlags
 from decentralized.utils.config.defaults import OF_NETWORKS, QUICK_NETWORKS
 from decentralized.utils.config.fields import select_group
-from decentralized.utils.config.network_defaults import choose_fine_tuning, is_fine_tuning
+from decentralized.utils.config.network_defaults import choose_fine_tuning, is_fine_tuning, is_hub_fine_tuning
 from decentralized.utils.config.network_flags import SizeFlags
 from decentralized.utils.digest import digest_tensors
 from decentralized.utils.errors import UsageError
@@ -142,7 +142,9 @@ def build_on_split(
         check_missing_values(config.model, models[0], (samples, test_samples))
     samples, test_samples = apply_loss(config, models[0], samples, test_samples)
     keep_outputs(config, models, task)
-    zero_new_heads(config, models)
+    if is_hub_fine_tuning(vars(config)) and not config.weights:
+        for model in models:
+            start_new_head(model)
     plan = find_continued_blueprint(config) or plan_network(config, sizes_of(config, dataset.vocabulary))
     plan.setdefault("adaptation", plan_adaptation(config, task, samples.shape))
     blueprint = describe_blueprint(config, models[0], plan | {"form": form}, start_of(config.seed), samples.shape)

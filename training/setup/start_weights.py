@@ -33,7 +33,7 @@ from decentralized.training.core.start_model import (
 )
 from decentralized.training.setup.blueprint import has_longer_texts
 from decentralized.utils.args import Config
-from decentralized.utils.config.network_defaults import is_hub_fine_tuning, is_published
+from decentralized.utils.config.network_defaults import HUB_FEATURE_GAIN, is_published
 from decentralized.utils.errors import name_flag
 from decentralized.utils.process.progress import say_once
 from decentralized.utils.registry import NETWORKS
@@ -144,12 +144,16 @@ def keep_outputs(config: Config, models: Sequence[nn.Module], task: Task) -> Non
             copy_outputs(models, place, published, old, places, task)
 
 
-def zero_new_heads(config: Config, models: Sequence[nn.Module]) -> None:
-    """Start the new head of a hub's image network at zero, so that no random gradient reaches its published layers."""
-    for model in models if is_hub_fine_tuning(vars(config)) else ():
-        if getattr(model, "has_new_head", False):
-            for parameter in find_head(model)[1].parameters():
-                nn.init.zeros_(parameter)
+def start_new_head(model: Any) -> None:
+    """Start the new head of a hub's image network at zero, so that no random gradient reaches its published layers.
+
+    These bear only a tiny rate. So their last LayerNorm enlarges the features, and the head learns faster than they."""
+    if not getattr(model, "has_new_head", False):
+        return
+    for parameter in find_head(model)[1].parameters():
+        nn.init.zeros_(parameter)
+    for parameter in getattr(model.network.base_model, "layernorm", nn.Identity()).parameters():
+        parameter.detach().mul_(HUB_FEATURE_GAIN)
 
 
 def warn_of_discarded_head() -> None:

@@ -16,8 +16,11 @@ from decentralized.utils.stored.formats import FORMAT, Rules
 FINE_TUNING = {"epochs": 3, "batch_size": 16, "warmup_step": 3}
 FINE_TUNING_SGD = {"lr": 0.004, "momentum": 0.6}
 FINE_TUNING_ADAM = {"lr": 1e-4}
-HUB_SGD = {"lr": 0.001, "momentum": 0.6}
-HUB_ADAM = {"lr": 2e-5}
+# The hub's transformers diverge at those rates. Its families with BatchNorm learn better with the usual defaults.
+BATCH_NORM_FAMILIES = re.compile(r"resnet|regnet|mobilenet|mobilevit|efficientnet|levit", re.IGNORECASE)
+HUB_SGD = {"lr": 4e-5, "momentum": 0.6}
+HUB_ADAM = {"lr": 5e-6}
+HUB_FEATURE_GAIN = 8.0  # under SGD, the head learns faster by its square
 # timm's recipes A1 to A3, its default for ResNets, leave larger weights. A step of the same size changes them less.
 # ResNet50 is unstable at the higher rate.
 LARGE_WEIGHTS = re.compile(r"timm:resnet18d?(\.a[123]_in1k)?")
@@ -51,8 +54,10 @@ def is_fine_tuning(flags: Mapping[str, Any]) -> bool:
 
 
 def is_hub_fine_tuning(flags: Mapping[str, Any]) -> bool:
-    """Return whether these flags train a whole image network of the hub from its weights."""
+    """Return whether these flags train a whole image network of the hub from its weights, at a small rate."""
     if not Rules(flags.get("rules") or FORMAT).has_hub_fine_tuning or not str(flags.get("model")).startswith("hf:"):
+        return False
+    if BATCH_NORM_FAMILIES.search(Path(flags["model"]).name):
         return False
     has_texts = get_reader_name(flags.get("dataset_name")) == "text"
     return flags.get("trainable") == "all" and flags.get("pretrained", True) and not has_texts

@@ -32,3 +32,8 @@ def test_an_image_network_of_the_hub_is_fine_tuned_gently(flags, is_gentle, tmp_
 def test_a_frozen_transformer_of_timm_follows_the_image_size():
     config = make_config(Config, {"model": "timm:vit_small_patch14_dinov2", "protocol": "ridge", "image_size": 56})
     assert load_model(config.model, 2, (3, 56, 56), sizes=sizes_of(config, 0)).patch_embed.num_patches == 16
+
+
+def test_a_resnet_of_the_hub_keeps_the_usual_rate():
+    hub = Config.choose_defaults({"model": "hf:microsoft/resnet-50", "trainable": "all"})
+    assert hub.get("lr", Config.lr) == Config.lr
