@@ -68,7 +68,7 @@ def score_by_last_layer(trajectory: Trajectory, options: Options, progress: Prog
             layer.head, layer.train_features, layer.train_targets, layer.val_features, layer.val_targets,
             train_weights_n=layer.train_weights, val_weights_v=layer.val_weights,
             residuals=(layer.train_residuals, layer.val_residuals) if layer.has_own_loss else None,
-            curvature=load_curvature(layer),
+            get_curvature=lambda: load_curvature(layer),
         )  # fmt: skip
     else:
         found_n = if_variants.score_with_gauss_newton(layer)
@@ -110,7 +110,7 @@ def score_with_ekfac(
     train_weights_n: Tensor | None = None,
     val_weights_v: Tensor | None = None,
     residuals: tuple[Tensor, Tensor] | None = None,
-    curvature: Curvature | None = None,
+    get_curvature: Callable[[], Curvature] | None = None,
 ) -> Tensor:
     """Return the influence of each training sample on the mean validation cross-entropy: [n], float64.
 
@@ -119,7 +119,7 @@ def score_with_ekfac(
     scores by rounding only. ``regularization`` is delta, added to every eigenvalue of G; the default is
     0.1 times their mean, which adapts to the scale of the features. For a layer trained to convergence
     with weight decay, that decay is the natural delta. ``weights``: of the samples' losses (default: 1).
-    ``residuals``: the derivatives [n, C] and [v, C] of another loss, with its weights. ``curvature``: if it is known.
+    ``residuals``: the derivatives [n, C] and [v, C] of another loss, with its weights. ``get_curvature``: a shared fit.
 
     Neither ``head`` nor a global random generator is changed or read. Raises :class:`UsageError` for data that do not
     fit the layer, a bad setting, and features or weights that are not finite."""
@@ -131,8 +131,10 @@ def score_with_ekfac(
     weights_v = torch.ones(v) if val_weights_v is None else val_weights_v
 
     # 1. The eigenvectors Q, and the damped diagonal of G in their basis.
-    curvature = curvature or fit_curvature(layer_CA, train_features_nF, weights_n, regularization, batch_size)
-    Q_CC, Q_AA, damped_CA = curvature
+    if get_curvature:
+        Q_CC, Q_AA, damped_CA = get_curvature()
+    else:
+        Q_CC, Q_AA, damped_CA = fit_curvature(layer_CA, train_features_nF, weights_n, regularization, batch_size)
 
     def read_gradients(part: int) -> Iterator[tuple[Tensor, Tensor]]:
         """Yield a [B, A] and the weighted r [B, C] of the training (0) or the validation samples (1)."""
@@ -180,12 +182,9 @@ def fit_curvature(
 def load_curvature(layer: LastLayer) -> Curvature:
     """Return the curvature of a run's last layer. The scores and the test of harm share one fit."""
     if "ekfac" not in layer.fits:
-        parts = (layer.train_features, layer.train_targets), (layer.val_features, layer.val_targets)
-        if_variants.check_inputs(layer.head, *parts, batch_size=1, regularization=None)
         weights_n = torch.ones(len(layer.train_targets)) if layer.train_weights is None else layer.train_weights
-        curvature = fit_curvature(join_parameters(layer.head), layer.train_features, weights_n)
-        layer.fits["ekfac"] = [part.cpu() for part in curvature]  # stage 2 needs the GPU's memory
-    return Curvature(*(part.to(layer.head.weight.device) for part in layer.fits["ekfac"]))
+        layer.fits["ekfac"] = fit_curvature(join_parameters(layer.head), layer.train_features, weights_n)
+    return layer.fits["ekfac"]
 
 
 def sum_factors(layer_CA: Tensor, batches: Iterator[tuple[Tensor, Tensor, Tensor]]) -> tuple[Tensor, Tensor]:

@@ -65,6 +65,7 @@ def train_planned(stage1: Stage1 | FinishedRun, plan: Plan, reuse: bool) -> Trai
         return stage1.summary, stage1.run_dir
     if isinstance(stage1, Stage1):
         stage1.run.release()
+        stage1.run.layer_fits.clear()
     config = configure_stage2(stage1, pruning["ratio"], None)
     if is_weighted_by_samples(stage1, pruning) and WITHOUT_SERVER.counts(config):  # a server does that anyway
         config = dataclasses.replace(config, worker_weights="samples")

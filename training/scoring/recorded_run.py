@@ -91,7 +91,7 @@ class RecordedRun:
                 if checkpoint.round_of(path) <= rounds:
                     self._on_disk[self.first_step[checkpoint.round_of(path)]] = path
         self._final: Tensor | None = None
-        self._layer_fits: dict[tuple[float, ...], dict] = {}  # by the workers' weights in the model
+        self.layer_fits: dict[tuple[float, ...], dict] = {}  # by the workers' weights in the model
         self._replayed: Progress = ignored
         self._sent: dict[int, Sent] | None = None  # what was sent after steps, where that is asked for
         self._adam_steps: dict[int, AdamStep] = {}
@@ -493,7 +493,7 @@ class RecordedRun:
             layer, train_mF, targets_m, val_vF, targets_v, task.curvatures(train_mC, targets_m),
             task.residuals(train_mC, targets_m), judge.residuals(val_vC, targets_v),
             task.weights(targets_m), judge.weigh(val_vC, targets_v), task.has_own_loss,
-            self._layer_fits.setdefault(tuple(weights_N.tolist()), {}),
+            self.layer_fits.setdefault(tuple(weights_N.tolist()), {}),
         )  # fmt: skip
 
     def embed_shards(self, rows_ND: Tensor | None = None) -> Iterator[tuple[Tensor, Tensor]]:
