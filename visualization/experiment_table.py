@@ -112,7 +112,8 @@ def list_table_notes(settings: Sequence[Setting], experiment: Experiment) -> lis
         notes.append(sentences.describe_judge(str(judged[0]["judge"]), accuracy))
     removers = {stage["name"]: counts for stage in stages if (counts := stage.get("removed_by"))}
     notes += [f"in one run of {name}, {sentences.describe_removers(counts)}" for name, counts in removers.items()]
-    notes += max((stage.get("check_notes") or [] for stage in stages), key=len, default=[])
+    check_notes: list[str] = max((stage.get("check_notes") or [] for stage in stages), key=len, default=[])
+    notes += check_notes
     if label_notes := [note for stage in stages if (note := stage.get("label_note"))]:
         notes.append(f"in one of the runs, {label_notes[0]}")
     tie_notes = {stage.get("method"): note for stage in stages if (note := stage.get("tie_note"))}

@@ -4,6 +4,9 @@
     python -m benchmarks.pruning.fold_draws --dataset_path TABLE --flip_labels 0.2 --flip_kind pairs
 
 Further flags are those of main_pruned.py.
+
+Averaging five draws narrows the range of accuracies, but gains none. With --seed 21 on an Intel Xeon, the range shrinks
+from 0.5 to 0.1 points on SemEval, from 2.4 to 1.8 on TREC, and from 4.4 to 1.4 on soybean, which loses 1.8 on average.
 """
 
 from __future__ import annotations

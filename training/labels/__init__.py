@@ -15,6 +15,8 @@
     checked_correction.py   --checked_labels: refit the last layer and weigh it against the cheap label, on arrays
     checked_judgement.py    the same for a run; layer_inputs.py reads and replaces its last layer
     further_evidence.py     which of its changes are made, where the checked samples lack cheap labels
+    checked_draw.py         whether the checked samples are a random draw, and which images resemble none of them
+    pretrained_judge.py     --check_with: the same checks on the features of a frozen network
     label_listing.py        the record as a table and in words
     earlier_corrections.py  the corrections that a second review must keep
     label_results.py        the files that hold the ranking

@@ -88,7 +88,7 @@ def replace_inputs(run: CheckedRun, features_mF: Tensor) -> CheckedRun:
 def revise_verdicts(refitted: Refitted, record: SampleRecord) -> Judgement:
     """Return the verdicts of a refit with the points 2 and 3 above."""
     judgement = refitted.judgement
-    is_estimated_m = judgement.rule_m == Rule.ESTIMATED_MISTAKES
+    is_estimated_m = np.asarray(judgement.rule_m) == Rule.ESTIMATED_MISTAKES
     odds_m = judgement.suspicion_m.copy()
     if is_estimated_m.any() and not judgement.is_weighted:
         # Right labels are about as probable as checked ones. What the mean lacks must come from wrong labels.
