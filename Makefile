@@ -8,7 +8,7 @@ RUN := OMP_NUM_THREADS=1 $(VENV)/bin/python
 # With uv, from where the user's pip would install; with pip where uv fails.
 INSTALL := $(VENV)/bin/python requirements/install.py -c requirements/constraints.txt
 
-.PHONY: help demo example-air example-defects example-speech example-text homogeneous ledger peers privacy test test-fast test-all test-numpy1 test-numpy1-all test-federated test-slurm test-anvil test-split test-report lint docs reference federated clean
+.PHONY: help demo example-air example-defects example-speech example-text homogeneous ledger peers privacy test test-fast test-all test-release test-numpy1 test-numpy1-all test-federated test-slurm test-anvil test-split test-report lint docs reference federated clean
 
 help:  ## list these targets
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / {printf "make %-16s %s\n", $$1, $$2}' Makefile
@@ -89,7 +89,7 @@ $(VENV)-numpy1/done: requirements/numpy1.txt requirements/constraints-numpy1.txt
 NUMPY1 := OMP_NUM_THREADS=1 LOKY_MAX_CPU_COUNT=2 $(VENV)-numpy1/bin/python -m pytest -n auto --dist worksteal
 
 test-numpy1: $(VENV)-numpy1/done  ## part of the fast tests with NumPy 1, and the comparisons with pyDVL; a minute
-	$(NUMPY1) $$(grep -rl --include='test_*.py' mark.numpy1 tests) -m numpy1 -k "not slow or influence_if or valuation"
+	$(NUMPY1) $$(grep -rl --include='test_*.py' mark.numpy1 tests) -m "numpy1 and not release" -k "not slow or influence_if or valuation"
 
 test-numpy1-all: $(VENV)-numpy1/done  ## all fast tests with NumPy 1
 	$(NUMPY1) $(FAST_TESTS)
@@ -99,8 +99,11 @@ TESTS := tests  # 'make test-all TESTS=tests/data' runs a part
 SKIP :=
 
 test-all: $(VENV)/dev $(VENV)/homogeneous $(VENV)/ledger $(VENV)/privacy $(VENV)/slurm  ## the slow tests too, and those of applications with packages of their own
-	$(RUN) -m pytest $(TESTS) -n auto --dist worksteal --durations 20 --junit-xml build/test-all.xml \
-		-m "not deployment and not slurm and not anvil and not mesh and not browser$(if $(SKIP), and not $(SKIP))"
+	$(RUN) -m pytest $(TESTS) -n auto --dist worksteal --durations 200 --junit-xml build/test-all.xml \
+		-m "not release and not deployment and not slurm and not anvil and not mesh and not browser$(if $(SKIP), and not $(SKIP))"
+
+test-release: $(VENV)/dev $(VENV)/homogeneous $(VENV)/ledger $(VENV)/privacy  ## before a release: the benchmarks' quality, and the further cases of slow tests
+	$(RUN) -m pytest $(TESTS) -n auto --dist worksteal -m "release and not anvil and not mesh and not browser"
 
 $(VENV)/slurm: $(VENV)/core requirements/slurm.txt
 	$(INSTALL) -r requirements/slurm.txt

@@ -230,9 +230,11 @@ ONLY_IN_TEST_ALL = tuple(re.search(r"(?m)^ONLY_IN_TEST_ALL := (.*)", (ROOT / "Ma
 @pytest.hookimpl(tryfirst=True)  # before -m chooses
 def pytest_collection_modifyitems(items):
     """Mark the cases of a test with fast_cases(n) as slow, except the first n that are not slow anyway. Mark what
-    `make test-fast` runs as fast."""
-    seen_cases = Counter()
+    `make test-fast` runs as fast. Of the slow cases under ci_every(k), leave all but every k-th to releases."""
+    seen_cases, slow_cases = Counter(), Counter()
     for item in items:
+        if item.get_closest_marker("release"):
+            item.add_marker(pytest.mark.slow)
         marker = item.get_closest_marker("fast_cases")
         if marker and not item.get_closest_marker("slow"):
             seen_cases[item.function] += 1
@@ -240,6 +242,10 @@ def pytest_collection_modifyitems(items):
                 item.add_marker(pytest.mark.slow)
         if not item.nodeid.startswith(ONLY_IN_TEST_ALL) and not item.get_closest_marker("slow"):
             item.add_marker(pytest.mark.fast)
+        elif marker := item.get_closest_marker("ci_every"):
+            if slow_cases[item.function] % marker.args[0]:
+                item.add_marker(pytest.mark.release)
+            slow_cases[item.function] += 1
 
 
 @pytest.hookimpl(wrapper=True)

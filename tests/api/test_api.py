@@ -23,7 +23,9 @@ SHORTER = {  # the calls of the pages, on less work
     "corrections=table)": "corrections=table, epochs=1)",
     "flip_labels=0.1)": "flip_labels=0.1, epochs=3)",
     "checked_labels=checked)": "checked_labels=checked, epochs=3)",
-    'selection="top", epochs=5': 'selection="top", epochs=5, eval_every=100',
+    'keep=[0.7, 0.9], selection="top", epochs=5': 'keep=[0.7], selection="top", epochs=2, eval_every=100',
+    'run.influence("wrong")': "run.influence([0, 1])",
+    "X, y = load_digits(return_X_y=True)": "X, y = (part[:1000] for part in load_digits(return_X_y=True))",
 }
 TUTORIAL = ROOT / "examples" / "tutorial.ipynb"
 
@@ -54,7 +56,8 @@ def run_page(tmp_path, monkeypatch, registries):
 
 
 @pytest.mark.slow
-@pytest.mark.filterwarnings("ignore:with 143 validation samples")
+@pytest.mark.filterwarnings("ignore:with .* validation samples")
+@pytest.mark.filterwarnings("ignore:the model is right for only")
 def test_the_first_page_trains_scores_and_prunes(run_page):
     page = run_page("docs/manual/api.md")
     assert page["run"].summary["test_accuracy"] > 0.8

@@ -139,6 +139,7 @@ CHANGES = [
 ]
 
 
+@pytest.mark.ci_every(2)
 @pytest.mark.slow
 @pytest.mark.parametrize(("change", "flags", "what"), CHANGES)
 @pytest.mark.filterwarnings("ignore:.*trainable lora keeps random weights")
@@ -160,6 +161,7 @@ def test_changed_code_takes_nothing_from_the_first_run_and_finds_its_own_again(f
     check_change(tmp_path / "runs", {"slope": 0.2}, **flags)
 
 
+@pytest.mark.ci_every(3)
 @pytest.mark.slow
 @pytest.mark.parametrize("change", [{"width": 24}, {"slope": 0.2}, {"start": 1}, {"share": 0.9}, {"limit": 2.5}])
 def test_older_runs_are_compared_by_what_they_have(change, tmp_path):
@@ -233,6 +235,7 @@ WAYS = [
 ]
 
 
+@pytest.mark.ci_every(4)
 @pytest.mark.slow
 @pytest.mark.parametrize("flags", WAYS, ids=lambda way: str([getattr(one, "__name__", one) for one in way.values()]))
 @pytest.mark.filterwarnings("ignore:.*microbatches 1 is less than")

@@ -76,6 +76,7 @@ def test_three_parts_are_used_as_given_and_the_advice_fits(train, form, capsys):
     assert "decide the scores" not in output
 
 
+@pytest.mark.ci_every(3)
 @pytest.mark.fast_cases(3)
 @pytest.mark.parametrize("second", ["val", "test"])
 @pytest.mark.parametrize("form", FORMS)

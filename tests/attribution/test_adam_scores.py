@@ -59,6 +59,7 @@ def test_also_through_batchnorm():
     assert_exact(job, score_samples("cascade", recorded(job)))
 
 
+@pytest.mark.ci_every(2)
 @pytest.mark.slow
 @pytest.mark.parametrize("settings", [dict(local_steps=2), dict(protocol="diloco", local_steps=3)])
 def test_few_states_in_memory_give_the_same_scores(settings):
@@ -133,7 +134,7 @@ def test_scores_in_float32_are_those_in_float64():
     assert (scores[0] - scores[1]).norm() < 0.01 * scores[1].norm()
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_an_audit_of_a_run_by_adamw(tmp_path, capsys):
     words = ["--optimizer", "adamw", "--lr", "0.005", "--model", "mlp", "--num_workers", "4", "--epochs", "4"]
     words += ["--max_train", "400", "--audit", "--audit_groups", "12", "--methods", "cascade", "--explain", "3"]

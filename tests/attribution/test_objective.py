@@ -42,7 +42,7 @@ def test_scores_are_the_derivative_of_the_error():
         assert -scores_n[i].item() == pytest.approx(finite_difference(job, i), rel=1e-4, abs=1e-12)
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_wrong_labels_are_found_where_validation_samples_have_them_too(monkeypatch):
     monkeypatch.setitem(DATASETS, "wrong labels", functools.partial(read_flipped, digits, 0.1))
     settings = {"model": "mlp", "epochs": 20, "lr": 0.05, "wd": 5e-4, "val_fraction": 0.4, "max_train": None}

@@ -7,6 +7,7 @@ import pytest
 from decentralized.benchmarks.learning import against_central
 
 
+@pytest.mark.release
 @pytest.mark.parametrize(
     "flags", ["--model mlp --epochs 6", "--model squeezenet --pretrained --image_size 32 --epochs 0.1"]
 )

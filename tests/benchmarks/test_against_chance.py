@@ -17,7 +17,7 @@ def measure_means(tmp_path, *flags):
     return {name: np.mean(values) for name, values in load(out)["results"].items()}
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_a_fifth_of_the_digits_beats_chance_with_each_method(tmp_path, monkeypatch):
     def list_compared(*arguments):  # the next test trains on the other selections too
         return (one for one in list_all(*arguments) if one[0] in INFLUENCE)
@@ -29,7 +29,7 @@ def test_a_fifth_of_the_digits_beats_chance_with_each_method(tmp_path, monkeypat
     assert means["if, 0.2"] > means["all, 1"] - 0.015
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_a_cover_after_a_short_training_is_no_worse_than_chance(tmp_path):
     means = measure_means(tmp_path, "--epochs", "3", "--methods", "if")
     assert all(means[f"if, {share}"] > means[f"random, {share}"] - 0.01 for share in (0.5, 0.2))
@@ -41,7 +41,7 @@ def test_ccs_drops_the_hardest_and_draws_evenly_from_the_ranges_of_the_margin():
     assert len(set(drawn)) == 23 and np.unique(margins[drawn], return_counts=True)[1].tolist() == [3, 10, 10]
 
 
-@pytest.mark.slow
+@pytest.mark.release
 @pytest.mark.usefixtures("forked_processes")
 def test_the_cost_of_a_cover_is_measured(tmp_path):
     assert cover_cost.main(["--samples", "200", "--workers", "1", "--out", str(tmp_path / "out.json")]) == 0

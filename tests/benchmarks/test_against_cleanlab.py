@@ -11,7 +11,7 @@ from decentralized.data.dataset_loader import load_dataset
 from tests.command import load, refused
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_the_aims_on_the_digits(tmp_path):
     flags = ["--cases", "digits", "digits-similar", "digits-clean", "--runs", "1", "--out", str(tmp_path / "out.json")]
     assert against_cleanlab.main(flags) == 0

@@ -8,7 +8,7 @@ from decentralized.benchmarks.pruning import against_cover, sweep_picture
 from tests.command import load
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_few_grown_digits_beat_the_cover_and_serve_another_network(tmp_path, capsys):
     out = tmp_path / "out.json"
     flags = ["--model", "mlp", "--epochs", "20", "--runs", "2", "--shares", "0.05", "--model_B", "mlp_smooth"]

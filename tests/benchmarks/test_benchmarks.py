@@ -192,7 +192,7 @@ def test_parts_of_influence_are_measured(scored):
         assert answer["seconds"] > 0 and answer["peak_mib"] > 100
 
 
-@pytest.mark.slow
+@pytest.mark.release
 @pytest.mark.filterwarnings("ignore:.*channels_last has no effect")  # the network is narrowed
 def test_parts_of_a_colour_case_run(monkeypatch):
     shrink_networks(monkeypatch)
@@ -201,7 +201,7 @@ def test_parts_of_a_colour_case_run(monkeypatch):
     assert score_samples("cascade", scored.kept).isfinite().all()
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_the_influence_command(tmp_path, capsys):
     out = tmp_path / "influence.json"
     assert influence_main(["--quick", "--models", "mlp", "--threads", "1", "--out", str(out)]) == 0
@@ -274,7 +274,7 @@ def test_the_gpu_command_runs_without_a_gpu(tmp_path, capsys):
     assert "ok      correctness-mlp: 0 <= 1e-09  graph = loop, at first" in printed
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_all_of_the_gpu_command_that_a_cpu_can_do(tmp_path, forked_processes):
     """The test above has two of the checks, and the network with BatchNorm has convolutions too."""
     covered = "correctness-mlp", "correctness-cnn", "speed-gossip"
@@ -306,7 +306,7 @@ def killed_check(task):
     Probe(killed_build)()
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_a_check_that_fails_hangs_or_dies_leaves_the_others_alone(tmp_path, capsys, monkeypatch):
     checks = [failing_check, hanging_check, killed_check, lambda task: iter([figure("a figure", 3.0)])]
     names = ("fails", "hangs", "dies", "works")

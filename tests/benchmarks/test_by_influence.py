@@ -9,6 +9,7 @@ from tests.data.checked.cheap_tables import FLAGS, make_animals
 pytestmark = pytest.mark.slow
 
 
+@pytest.mark.release
 def test_confused_labels_are_measured_beside_the_rivals_and_only_once(tmp_path, monkeypatch):
     flags = "--flip_labels 0.2 --flip_kind pairs --max_train 900 --epochs 10 --runs 1 --scores if --rivals".split()
     words = [*SMALL, *flags, "fine_tuned", "checked_alone", "same_classes"]

@@ -7,7 +7,7 @@ import pytest
 from decentralized.benchmarks.learning.private_teams import main
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_a_private_team_learns_the_digits_about_as_well_as_opacus(tmp_path):
     pytest.importorskip("opacus")
     out = tmp_path / "private.json"

@@ -63,7 +63,7 @@ def test_one_point_is_a_picture_too(tmp_path):
     assert plot_trust([line], tmp_path / "one.png").exists() and "2 points" in together([line])
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_what_is_there_is_not_measured_again(tmp_path):
     """In a process of its own: flags take the names of networks when they are imported."""
     words = ["--settings", "MLP", "smooth, GELU", "--seeds", "1", "--out", str(tmp_path / "trust.jsonl"), "--epochs",
@@ -119,7 +119,7 @@ def test_a_part_is_measured_as_in_a_full_audit(tmp_path, capsys):
     assert f"| MLP | 0 | {full['accuracy']:.3f} | {value:.2f} [{low:.2f}, {high:.2f}] |" in capsys.readouterr().out
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_language_models_are_measured_by_perplexity(tmp_path, capsys):
     (books := tmp_path / "books").mkdir()
     for step in (3, 7):
@@ -134,7 +134,7 @@ def test_language_models_are_measured_by_perplexity(tmp_path, capsys):
     assert "| test perplexity |" in capsys.readouterr().out
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_the_tables_of_removals(tmp_path, capsys):
     words = ["--runs", "2", "--out", str(tmp_path / "removals.json"), "--epochs", "2", "--max_train", "200",
              "--num_workers", "4", "--audit_groups", "4", "--min_shard", "5"]  # fmt: skip

@@ -14,7 +14,7 @@ def test_owners_have_the_stated_sizes(tmp_path):
     assert sizes == {("test", "large"): 1500, ("train", "large"): 900, ("train", "small 0"): 8, ("train", "small 1"): 8}
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_weighting_by_samples_beats_equal_weights(capsys):
     assert main(["--runs", "1", "--epochs", "10", "--threads", "1"]) == 0
     rows = [line.split("|") for line in capsys.readouterr().out.splitlines() if " % |" in line]

@@ -64,6 +64,7 @@ TRAININGS = {
 }  # fmt: skip
 
 
+@pytest.mark.ci_every(2)
 @pytest.mark.slow
 @pytest.mark.parametrize("name", TRAININGS)
 @in_own_process
@@ -121,6 +122,7 @@ SCORED = {
 SLOWLY_SCORED = SCORED.keys() - {"mlp-vmap", "chained"}
 
 
+@pytest.mark.ci_every(2)
 @pytest.mark.slow
 @pytest.mark.parametrize("name", [pytest.param(n, marks=pytest.mark.slow) if n in SLOWLY_SCORED else n for n in SCORED])
 @in_own_process
@@ -364,6 +366,7 @@ FAULTS = {
 }
 
 
+@pytest.mark.ci_every(2)
 @pytest.mark.slow
 @pytest.mark.parametrize("fault", FAULTS, ids=lambda fault: fault.__name__)
 @in_own_process

@@ -94,6 +94,7 @@ def parts_of(log: Log, job: Job, folder) -> dict[str, tuple[tuple[int, int], str
     }
 
 
+@pytest.mark.ci_every(3)
 @pytest.mark.slow
 @pytest.mark.parametrize("model,engine,workers", BUDGETS)
 @in_own_process
@@ -125,6 +126,7 @@ def test_steps_under_other_settings_are_in_the_budget(name):
 SCORED = [case if case in FAST_SCORES else pytest.param(*case, marks=pytest.mark.slow) for case in SCORE_BUDGETS]
 
 
+@pytest.mark.ci_every(3)
 @pytest.mark.slow
 @pytest.mark.parametrize("model,method", SCORED)
 @in_own_process

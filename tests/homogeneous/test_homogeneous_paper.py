@@ -123,7 +123,7 @@ def test_targets_are_divided_by_their_norm(monkeypatch):
     torch.testing.assert_close(torch.cat(wanted), expected / expected.norm())
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_the_agent_of_the_paper_learns_again_what_it_learned(tmp_path, capsys, monkeypatch):
     monkeypatch.setattr("importlib.util.find_spec", lambda name: None)  # it needs no further package
     flags = [*QUICK, "--results_dir", str(tmp_path), "--policies", "random", "--episodes", "27", "--run_name", "p"]
@@ -231,7 +231,7 @@ def test_all_data_at_one_node_cost_nothing():
     assert len(walking.walks.fleet.batches.lengths_N) == 2 and int(walking.walks.fleet.batches.lengths_N[0]) == 300
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_a_whole_run_measures_other_partitions_too(tmp_path, capsys):
     flags = ["--quiet", "--threads", "1", "--max_hops", "4", "--seeds", "2", "--max_train", "300", "--num_workers", "4",
              "--agent", "none", "--results_dir", str(tmp_path), "--run_name", "r", "--partitions", "2"]  # fmt: skip

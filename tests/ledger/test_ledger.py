@@ -33,6 +33,7 @@ from tests.ledger.ledger_runs import (
 # ---- honest runs -------------------------------------------------------------------------------------------
 
 
+@pytest.mark.ci_every(2)
 @pytest.mark.parametrize(
     "flags",
     [

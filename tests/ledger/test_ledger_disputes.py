@@ -128,6 +128,7 @@ def test_a_friend_of_the_poster_does_not_shield_a_wrong_leaf(evaluated):
     assert game.held() == BUDGET + (3 + STAKE // 2) * BOND
 
 
+@pytest.mark.ci_every(2)
 @pytest.mark.parametrize("place", (0, 1, 6, 10, "beyond"))
 def test_wrong_leaf_of_a_list_that_is_kept_back(game, place):
     """Only the root is known, and what the poster's answers show: it is found at a profit."""
@@ -189,7 +190,7 @@ def test_the_right_list_answers_every_challenge(game, workers):
         game.do("answer", *payout.evidence(index), by=game.poster)
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_fifteen_evaluators_and_the_deepest_tree(new_chain):
     """The largest panel over the most workers, 131,072: leaves are challenged, answered and claimed."""
     chain = new_chain()

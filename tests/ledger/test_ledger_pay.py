@@ -365,7 +365,7 @@ def test_transactions_of_a_command_that_was_stopped_are_waited_for(monkeypatch, 
     assert f"an earlier transaction of {chain.accounts[0]} is still pending" in line
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_the_demonstration(tmp_path, capsys):
     assert ledger_main(["demo", "--results_dir", str(tmp_path), "--quiet"]) == 0
     record = json.loads((tmp_path / "ledger-demo" / "payout.json").read_text())

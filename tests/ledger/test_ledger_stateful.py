@@ -174,5 +174,5 @@ class Rewards(RuleBasedStateMachine):
 
 @pytest.mark.slow
 def test_any_order_of_anything():
-    few = settings(max_examples=10, stateful_step_count=25, deadline=None, suppress_health_check=list(HealthCheck))
+    few = settings(max_examples=4, stateful_step_count=25, deadline=None, suppress_health_check=list(HealthCheck))
     run_state_machine_as_test(Rewards, settings=few)

@@ -57,6 +57,7 @@ def test_cascade_is_the_derivative_of_a_fine_tuning(engine):
     assert scores_n[sample] == pytest.approx(-finite_difference(job, sample), rel=1e-4)
 
 
+@pytest.mark.ci_every(2)
 @pytest.mark.slow
 @pytest.mark.parametrize("name", ["resnet18", "torchvision:resnet18"])
 def test_grey_images_get_the_published_features_and_a_zero_head(name, publish):
@@ -108,6 +109,7 @@ def test_an_export_takes_the_images_of_the_user(tmp_path, publish):
     np.testing.assert_allclose(logits, run.model(images).detach(), atol=1e-3)
 
 
+@pytest.mark.ci_every(2)
 @pytest.mark.slow
 @pytest.mark.parametrize("rules, kernel", [(10, 3), (11, 7)])
 def test_the_model_of_a_run_decides_the_first_layer_and_the_head(rules, kernel, tmp_path, publish):
@@ -138,11 +140,11 @@ def test_a_file_of_torchvision_decides_them_too(classes, pretrained, tmp_path, p
 
 
 @pytest.mark.slow
-def test_a_frozen_network_gets_only_its_first_layer(publish):
+def test_a_frozen_network_gets_only_its_first_layer_and_a_size(publish):
     stem = torch.load(publish("resnet18"), weights_only=True)["conv1.weight"]
-    job = build(configure(pretrained=True, trainable="head"))
+    job = build(configure(pretrained=True, trainable="head", image_size=16))
     torch.testing.assert_close(job.frozen.body.conv1.weight, stem.sum(1, keepdim=True))
-    assert list(job.blueprint["adaptation"]) == ["stem_side"] and job.config.lr == Config.lr
+    assert list(job.blueprint["adaptation"]) == ["stem_side", "side"] and job.config.lr == Config.lr
 
 
 @pytest.mark.parametrize(

@@ -194,6 +194,7 @@ def test_pretrained_densenet_knows_the_old_names_in_torchvisions_file(hub, shape
         load_model("densenet121", 1000, shape, pretrained=True)
 
 
+@pytest.mark.ci_every(2)
 @pytest.mark.slow
 @pytest.mark.filterwarnings("ignore:the model always gives the same prediction")
 @pytest.mark.parametrize(

@@ -65,6 +65,7 @@ def some_inputs(name, count, shape, **options):
     return sequences
 
 
+@pytest.mark.ci_every(2)
 @pytest.mark.fast_cases(1)
 @pytest.mark.parametrize("name", WITH_SLOW_RESNETS)
 def test_every_size_gives_logits_and_the_head_maps_features_to_them(name):

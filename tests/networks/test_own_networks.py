@@ -145,6 +145,7 @@ ON_SERIES = ["OWN:Steps", "OWN:Recurrent"]
 LARGE = ["resnet18", "vgg11", "torchvision:mobilenet_v3_small", "torchvision:efficientnet_b0"]
 
 
+@pytest.mark.ci_every(3)
 @pytest.mark.filterwarnings("ignore:the model always gives the same prediction")
 @pytest.mark.filterwarnings("ignore:only .* validation samples")
 @pytest.mark.fast_cases(1)

@@ -13,6 +13,7 @@ from tests.small_networks import shrink_networks
 pytestmark = pytest.mark.slow
 
 
+@pytest.mark.ci_every(3)
 @pytest.mark.parametrize("name", RESNETS)
 def test_the_layers_stay_and_all_learn_from_the_first_step(name):
     old, new = (load_model(name, 10, (3, 16, 16), seed=0, rules=rules) for rules in (14, 15))

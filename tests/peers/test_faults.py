@@ -32,6 +32,7 @@ def make_team(folder, flags=FLAGS, count=3, **terms):
     return SmallTeam(folder, [make_patients(k) for k in range(count)], flags, **terms)
 
 
+@pytest.mark.ci_every(3)
 @pytest.mark.slow
 @pytest.mark.parametrize("flags", [FLAGS, f"{FLAGS} --protocol scaffold", "--model mlp --protocol ridge"])
 def test_owners_that_are_killed_at_every_point_of_every_state_end_with_the_same_bits(tmp_path, flags):
@@ -119,6 +120,7 @@ def test_scores_are_exact_where_one_end_or_both_leave_out_an_exchange(tmp_path, 
     assert "bonn left out graz" in write_report(team.runs[3].path).read_text()
 
 
+@pytest.mark.ci_every(3)
 @pytest.mark.slow
 @pytest.mark.parametrize("phase, step", [(TRAIN, 13), (FINISH, 0), (SCORE, 3)])
 def test_the_others_finish_without_an_owner_that_never_returns(tmp_path, phase, step):

@@ -156,7 +156,7 @@ def test_ridge_checks_labels_by_the_sums_of_all_although_features_are_all_but_co
     assert pd.read_csv(team.runs[0].label_table_path).source[0] == f"bonn.csv, line {row + 2}"
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_the_demo_ends_with_one_model_file(tmp_path, capfd, monkeypatch):
     """Graz's commands start as in the demo, and the others are forked."""
     start_command = demo.start_command

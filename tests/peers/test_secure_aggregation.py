@@ -29,6 +29,7 @@ def no_open_rows(monkeypatch):
     monkeypatch.setattr(PeerFleet, "_exchange_rows", lambda *_, **__: pytest.fail("a row was sent in the open"))
 
 
+@pytest.mark.ci_every(2)
 @pytest.mark.slow
 @pytest.mark.parametrize(
     "flags",

@@ -115,7 +115,7 @@ def test_the_commands_work_as_typed(tmp_path):
         assert {stat.S_IMODE(path.stat().st_mode) & 0o077 for path in (run, run / "report.html")} == {0}
 
 
-@pytest.mark.slow
+@pytest.mark.release
 @pytest.mark.skipif("forkserver" not in multiprocessing.get_all_start_methods(), reason="processes are forked")
 def test_the_example_of_a_pruning_ends_in_a_verdict(tmp_path):
     """To save time, stage 1 omits its baselines, and only Bonn draws. Bonn, which relays, is killed on the way."""

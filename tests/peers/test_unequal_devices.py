@@ -59,6 +59,7 @@ def check_one_model_and_right_scores(team):
     np.testing.assert_allclose(team.read_scores(), expected, rtol=0, atol=1e-3 * np.abs(expected).max())
 
 
+@pytest.mark.ci_every(3)
 @pytest.mark.parametrize(
     "flags", ["--epochs 2", "--model mlp --protocol ridge", "--model cnn_smooth --epochs 1 --protocol scaffold"]
 )

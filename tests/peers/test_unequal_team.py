@@ -31,7 +31,7 @@ sys.exit(code)
 """
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_unequal_owners_end_with_one_model(tmp_path, monkeypatch):
     """Without the rights for namespaces the owners share the loopback."""
     monkeypatch.chdir(tmp_path)

@@ -256,7 +256,7 @@ def test_training_knows_them(extended):
 @pytest.mark.slow
 def test_pruning_knows_them(extended):
     words = ("--pruning_algorithm", "toy", "--train_ratio", "0.8", "--audit", "--audit_groups", "4")
-    words += ("--audit_queries", "2", "--dice_rounds", "1", "--delete_checkpoints", "1", "--no-control")
+    words += ("--audit_queries", "2", "--dice_rounds", "1", "--delete_checkpoints", "1", "--no-control", "--no-plots")
     shown = run(extended, "main_pruned.py", *TOYS, "--run_name", "pruned", *words)
     folder = extended / "results" / "pruned"
     assert "stage 1" in shown and (folder / "stage2_toy_0.8" / "summary.json").is_file()

@@ -10,6 +10,7 @@ import pytest
 from decentralized.main import has_pruning_flag
 from decentralized.utils.args import Config
 from decentralized.utils.config.pruning_flags import PruningConfig
+from decentralized.visualization.plots import figures
 from tests import ROOT
 from tests.command import SMALL
 
@@ -34,7 +35,8 @@ def test_each_file_is_short_and_names_the_next():
 
 
 @pytest.mark.slow
-def test_both_scripts_call_functions_of_each_file(tmp_path):
+def test_both_scripts_call_functions_of_each_file(tmp_path, monkeypatch):
+    monkeypatch.setattr(figures, "FIGURES", {"loss": figures.FIGURES["loss"]})  # a profiled drawing is slow
     called = set()
     flags = [*SMALL, "--threads", "1", "--results_dir", tmp_path]  # the profile sees only this thread
     train, prune = (runpy.run_path(str(ROOT / script))["main"] for script in ("main.py", "main_pruned.py"))

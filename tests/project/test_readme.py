@@ -125,6 +125,7 @@ SHORTER = ("--epochs", "0.5", "--max_train", "300", "--min_shard", "2", "--no-pl
 FEWER = ("--audit_groups", "3", "--audit_queries", "2", "--methods", "cascade", "random")
 
 
+@pytest.mark.ci_every(2)
 @pytest.mark.slow
 @pytest.mark.parametrize("typed", [t for t in ON_DIGITS if "--help" not in t])
 @pytest.mark.usefixtures("forked_processes")

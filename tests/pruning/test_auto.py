@@ -49,6 +49,7 @@ def test_auto_removes_confused_labels_and_marks_them(confused):
     assert record["ratio"] == table["kept_if_auto"].mean()
 
 
+@pytest.mark.fast_cases(1)
 @pytest.mark.parametrize("flags, has_finding, has_advice", [
     ("--train_ratio auto --val_fraction 0.03", True, True), ("--train_ratio 0.5 --val_fraction 0.12", True, False),
     ("--train_ratio 0.5 --val_fraction 0.03 --selection cover", False, False),
@@ -61,6 +62,7 @@ def test_the_verdict_says_what_follows_if_no_harm_is_found(tmp_path, capsys, fla
     assert ("use about 150 or more" in verdict) == has_advice
 
 
+@pytest.mark.ci_every(2)
 @pytest.mark.slow
 @pytest.mark.parametrize("flags, beginning", [
     ("--train_ratio 0.5 --seeds 2 --plots", "in 2 of 2 seeds, the test"), ("--sweep 0.5 --methods if", "\nthe test"),

@@ -95,6 +95,7 @@ def test_test_labels_decide_nothing(tmp_path):
     assert first.equals(second)
 
 
+@pytest.mark.slow
 def test_two_sheets_go_back_and_a_filled_one_is_never_overwritten(tmp_path, capsys):
     TABLE.assign(split="train").to_csv(tmp_path / "t.csv", index=False)
     assert run_command(main, tmp_path, "first", "--no-compare_alone") == 0
@@ -125,6 +126,7 @@ def test_two_sheets_go_back_and_a_filled_one_is_never_overwritten(tmp_path, caps
     assert "have changed" in refused(capsys, run_command(main, tmp_path, "fourth", "--checked_labels", path))
 
 
+@pytest.mark.slow
 def test_too_few_checks_get_further_random_rows_and_any_edited_sheet_stays(tmp_path, capsys):
     check_rows(TABLE, TRUE, 6).to_csv(tmp_path / "t.csv", index=False)
     assert run_command(main, tmp_path, "few", "--checked_labels", "expert", "--no-compare_alone") == 0
@@ -140,6 +142,7 @@ def test_too_few_checks_get_further_random_rows_and_any_edited_sheet_stays(tmp_p
     )
 
 
+@pytest.mark.slow
 def test_the_cleaned_table_has_every_cell_as_typed_and_trains_without_its_additions(tmp_path):
     table = check_rows(TABLE, TRUE).assign(note=" a; b ", empty="", is_checked="007").astype(str)
     table.loc[200, "note"], table.loc[201, "label"], table.loc[202, "x"] = 'two\n"lines"', "", "1.50"
@@ -182,6 +185,7 @@ def test_all_commands_share_one_check_that_test_labels_do_not_change(tmp_path):
     assert pd.read_csv(tmp_path / "a/scores.csv").is_wrong_if.tolist() == is_wrong["train"].tolist()
 
 
+@pytest.mark.fast_cases(1)
 @pytest.mark.parametrize("form", ["array", "series", "column", "file"])
 def test_python_takes_missing_values_and_names_the_rows_as_the_program_does(tmp_path, form):
     checked = np.where(np.arange(500) % 4 == 0, TRUE, None)
@@ -205,7 +209,7 @@ def test_python_takes_missing_values_and_names_the_rows_as_the_program_does(tmp_
         assert (table.label.to_numpy() == frame.label[table["sample"]].to_numpy()).all()
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_memorized_random_mistakes_are_found_at_least_as_well_as_without_checks(tmp_path):
     flags = "--flip_labels 0.3 --max_train 1295 --epochs 100 --eval_every 10000".split()
     right = {}
@@ -218,6 +222,7 @@ def test_memorized_random_mistakes_are_found_at_least_as_well_as_without_checks(
     assert right["checked"] >= right["plain"] > 0.75
 
 
+@pytest.mark.ci_every(2)
 @pytest.mark.slow
 @pytest.mark.parametrize("flags", ["--seeds 3 --plots", "--model_B linear", "--protocol ridge", "--protocol local"])
 def test_other_runs_are_corrected_too(tmp_path, capsys, flags):

@@ -70,7 +70,7 @@ def test_an_interrupted_experiment_does_everything_once_and_ends_with_table_and_
     assert pd.read_csv(folder / "scores.csv").groupby(["mode", "seed"]).size().tolist() == [300] * 6
 
 
-@pytest.mark.slow
+@pytest.mark.release
 @pytest.mark.usefixtures("forked_processes")
 def test_cells_side_by_side_give_the_same_table(tmp_path, monkeypatch, capsys):
     here = prune(tmp_path, *GRID, "--threads", "1", name="here")
@@ -212,6 +212,7 @@ def test_experiments_of_one_name_keep_all_tables_and_scores(tmp_path, capsys):
     assert axes.collections[0].get_offsets()[0, 1] == summary(folder / "alpha-3/seed-0/stage1")["test_loss"]
 
 
+@pytest.mark.ci_every(2)
 @pytest.mark.slow
 @pytest.mark.parametrize("name", [[], ["--run_name", "named"]])
 def test_an_extended_experiment_trains_only_what_is_missing(tmp_path, monkeypatch, capsys, name):

@@ -74,6 +74,7 @@ def test_each_worker_grows_from_its_cover_to_its_share_and_the_result_states_the
         assert len(grown) == len(covered) and set(grown) < set(whole)
 
 
+@pytest.mark.ci_every(3)
 @pytest.mark.slow
 @pytest.mark.parametrize(
     "flags",
@@ -150,6 +151,7 @@ def test_a_sweep_over_seeds_grows_each_share_and_leaves_random_pruning_uniform(t
     assert names == {GROWN, "stage2_if_0.2_grow", "stage2_random_0.3", "stage2_random_0.2"}
 
 
+@pytest.mark.ci_every(2)
 @pytest.mark.slow
 @pytest.mark.parametrize("share", [0.2, 0.7])
 def test_wrong_labels_stay_out_as_from_a_cover(tmp_path, share):
@@ -172,7 +174,7 @@ def test_a_rare_class_keeps_its_share_though_the_model_misses_it(tmp_path):
     assert is_rare[list_kept(grown)].sum() >= 0.95 * 0.2 * is_rare[list_kept(run)].sum()
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_regression_beats_the_cover_and_leaves_out_gross_errors(tmp_path):
     features = np.random.default_rng(0).normal(size=(1000, 4)).astype(np.float32)
     targets = features[:, 0] * features[:, 1]
@@ -184,8 +186,8 @@ def test_regression_beats_the_cover_and_leaves_out_gross_errors(tmp_path):
     assert not is_wrong[list_kept(run.prune("if", keep=0.1, selection="grow", control=False))].any()
 
 
+@pytest.mark.release
 @pytest.mark.filterwarnings("ignore:scores of 'if' may be unreliable")
-@pytest.mark.slow
 def test_multi_label_beats_chance(tmp_path):
     images, digits = load_digits(return_X_y=True)
     labels = np.stack([digits % 2 == 0, digits > 4, np.isin(digits, [0, 6, 8, 9]), digits == 3], 1).astype(int)

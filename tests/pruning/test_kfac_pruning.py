@@ -56,7 +56,7 @@ def test_clean_labels_raise_no_alarm(tmp_path):
     assert "found nothing" in stored_harm.explain_missing_harm(stage1, "kfac", "auto")["no_harm"][0]
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_an_experiment_has_kfac_beside_if(tmp_path, capsys):
     words = [*SMALL[:-1], *PAIRS, "--results_dir", str(tmp_path), "--run_name", "both"]
     assert main_pruned.main([*words, "--pruning_algorithm", "if", "kfac", "--train_ratio", "auto", "0.6"]) == 0
@@ -67,6 +67,7 @@ def test_an_experiment_has_kfac_beside_if(tmp_path, capsys):
     assert table.is_harmful_kfac.sum() > 50 and not table.is_harmful_kfac.equals(table.is_harmful_if)
 
 
+@pytest.mark.fast_cases(1)
 @pytest.mark.parametrize("rules", ["13", "14"])
 def test_an_overestimated_memorization_spoils_no_right_labels(tmp_path, monkeypatch, rules):
     def overshoot(outputs, labels, is_trained):
@@ -81,6 +82,7 @@ def test_an_overestimated_memorization_spoils_no_right_labels(tmp_path, monkeypa
         assert judgement.is_wrong_m.sum() <= 5 and judgement.expected_m.sum() < 15
 
 
+@pytest.mark.fast_cases(1)
 @pytest.mark.parametrize("flips", [PAIRS, ["--flip_labels", "0.2"]])
 def test_sixty_checked_samples_still_correct_most_mistakes(tmp_path, flips):
     run = train(tmp_path, "--checked_labels", "val", "--val_fraction", "0.042", *flips).read_finished_run()

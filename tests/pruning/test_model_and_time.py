@@ -48,6 +48,7 @@ def test_a_pruning_announces_its_trainings_and_ends_with_its_model_and_time(tmp_
     assert page.index("of the samples kept") < page.index("workers trained")
 
 
+@pytest.mark.fast_cases(1)
 @pytest.mark.parametrize("flags, model", [
     ("--pruning_algorithm if --train_ratio 0.5 --no-control", "stage2_if_0.5"),
     ("--sweep 0.5 --methods if random", "stage2_if_0.5"),

@@ -167,7 +167,7 @@ def test_extreme_values_survive_where_the_inputs_explain_them_and_go_first_elsew
     assert after > 0.75 * before if is_explained else after < 0.15 * before
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_a_cover_of_values_beats_chance(tmp_path):
     X = np.random.default_rng(0).normal(size=(1000, 4)).astype(np.float32)
     run = train((X, X[:, 0] * X[:, 1]), tmp_path)

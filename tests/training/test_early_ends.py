@@ -33,6 +33,7 @@ def read_rows(run_dir):
     return checkpoint.latest(run_dir / checkpoint.FOLDER).tensors["rows"]
 
 
+@pytest.mark.ci_every(3)
 @pytest.mark.slow
 @pytest.mark.parametrize("more", [{}, {"optimizer": "adamw", "lr": 0.01, "eps": 0.01}], ids=["sgd", "adamw"])
 @pytest.mark.parametrize("protocol", PROTOCOLS)

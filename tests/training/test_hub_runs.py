@@ -51,6 +51,8 @@ def prepare(tmp_path, name):
     return f"hf:{tmp_path / 'net'}", write_texts(tmp_path / "texts.csv"), {"dataset_name": "text"}, TOKENS_BT
 
 
+@pytest.mark.ci_every(2)
+@pytest.mark.ci_every(2)
 @pytest.mark.parametrize(
     "name, trainable",
     [

@@ -69,6 +69,7 @@ def write_tinyimagenet(folder):
     (folder / "wnids.txt").write_text("n00\nn01\nn02\nn03\n")
 
 
+@pytest.mark.ci_every(2)
 @pytest.mark.slow
 @pytest.mark.parametrize("model, data, is_pretrained", ALL if os.environ.get("ALL_PAIRS") else IN_CI)
 def test_both_stages_run(model, data, is_pretrained, tmp_path, monkeypatch, publish):

@@ -89,7 +89,7 @@ def test_the_command_with_a_layer(tmp_path, capsys):
     assert "--feature_layer" in refused(capsys, main([*flags, "--resume"]))
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_the_papers_study_in_small(tmp_path):
     """docs/manual/valuation.md, without ImageNet's weights: a table of chest X-rays, smaller ones, DenseNet's maps."""
     findings = ("Mass", "Nodule", "Mass|Nodule", "No Finding")

@@ -293,7 +293,7 @@ def test_both_sides_of_the_benchmark_run():
     assert ours["seconds"] > 0 and ours["mib"] > 0 and theirs["seconds"] > theirs["recursion"] > 0
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_the_benchmark(tmp_path, capsys):
     out = tmp_path / "knn.json"
     assert main(["--quick", "--threads", "1", "--out", str(out)]) == 0

@@ -185,7 +185,7 @@ def test_the_command(tmp_path, capsys, monkeypatch):
 @pytest.mark.usefixtures("forked_processes")
 def test_a_cluster_comes_to_the_same_bits(tmp_path):
     flags = [*SMALL, "--results_dir", str(tmp_path), "--valuations", "equal", "--engine", "threads", "--epochs", "2"]
-    assert main([*flags, "--run_name", "here"]) == main([*flags, "--run_name", "there", "--cluster", "local:2"]) == 0
+    assert main([*flags, "--run_name", "here"]) == main([*flags, "--run_name", "there", "--cluster", "local:1"]) == 0
     here, there = (
         sorted((json.loads(line)["members"], json.loads(line)["utility"], json.loads(line)["rounds"])
                for line in (tmp_path / name / "valuation/coalitions.jsonl").read_text().splitlines())

@@ -215,6 +215,7 @@ ODD_FIGURES = [
 ]  # fmt: skip
 
 
+@pytest.mark.ci_every(4)
 @pytest.mark.slow
 @pytest.mark.parametrize(
     "name, way, odd",  # every second of those that draw a whole run only in CI

@@ -67,6 +67,7 @@ def write_clinics(folder):
     ]
 
 
+@pytest.mark.ci_every(2)
 @pytest.mark.slow
 @pytest.mark.parametrize("optimizer", ["--optimizer sgd --lr 0.02", "--optimizer adamw --lr 0.005"])
 def test_small_clinics_do_not_outweigh_a_hospital(optimizer, tmp_path, capsys):

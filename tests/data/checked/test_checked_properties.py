@@ -71,6 +71,8 @@ def work_in_own_folder(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
 
 
+@pytest.mark.ci_every(3)
+@pytest.mark.fast_cases(3)
 @pytest.mark.parametrize("layout", [layout for layout in LAYOUTS if layout.has_groups], ids=str)
 @pytest.mark.parametrize("read", [load_data, lambda config: read_own_table(config)[0]], ids=["simulated", "real"])
 def test_no_group_is_in_two_parts(layout, read):
@@ -86,6 +88,8 @@ def test_no_group_is_in_two_parts(layout, read):
     assert any(f"the training loses {leaves.sum()} unchecked rows" in note for note in data.notes)
 
 
+@pytest.mark.ci_every(3)
+@pytest.mark.fast_cases(3)
 @pytest.mark.parametrize("layout", LAYOUTS, ids=str)
 def test_test_labels_change_no_input_and_no_training_label(layout):
     table = layout.make_table()
@@ -109,7 +113,8 @@ def correct_labels(layout, table, name):
     return read_csv(f"{name}/cleaned.csv")
 
 
-@pytest.mark.fast_cases(3)
+@pytest.mark.ci_every(5)
+@pytest.mark.fast_cases(1)
 @pytest.mark.parametrize("layout", [LAYOUTS[5 * k % 16] for k in range(16)], ids=str)
 def test_every_class_survives_a_correction(layout):
     cleaned = correct_labels(layout, layout.make_table(), "run")
@@ -120,6 +125,7 @@ def test_every_class_survives_a_correction(layout):
     assert (checked.corrected_label == checked.expert).all() and set(checked.is_checked) == {"True"}
 
 
+@pytest.mark.ci_every(3)
 @pytest.mark.fast_cases(1)
 @pytest.mark.parametrize("layout", [LAYOUTS[k] for k in (0, 5, 8, 6)], ids=str)
 def test_a_fallback_class_is_corrected_beside_one_that_is_spared(layout, capsys):
@@ -133,6 +139,8 @@ def test_a_fallback_class_is_corrected_beside_one_that_is_spared(layout, capsys)
     assert "refute the class other" in capsys.readouterr().out
 
 
+@pytest.mark.ci_every(3)
+@pytest.mark.fast_cases(3)
 @pytest.mark.parametrize("layout", LAYOUTS, ids=str)
 def test_beside_a_rare_class_inputs_with_gaps_stay_and_copies_of_the_checks_go(layout):
     rng = np.random.default_rng(layout.seed)
@@ -166,6 +174,7 @@ def test_an_input_stays_beside_a_class_with_two_checks():
     assert [column["name"] for column in load_data(LAYOUTS[0].configure(table)).reading["columns"]] == ["a", "rash"]
 
 
+@pytest.mark.slow
 def test_an_unseen_test_class_changes_no_correction():
     layout = LAYOUTS[-1]
     table = layout.make_table()

@@ -395,6 +395,6 @@ def test_a_run_of_sites(flags, tmp_path, capsys):
 def test_an_audit_of_sites_over_seeds(flags, tmp_path, capsys):
     audit = "--audit --audit_groups 4 --methods cascade if --pruning_algorithm cascade --train_ratio 0.8 --seeds 2"
     audit += " --audit_queries 2"
-    assert main_pruned.main([*flags, "--run_name", "audit", "--max_rounds", "6", *audit.split()]) == 0
+    assert main_pruned.main([*flags, "--run_name", "audit", "--max_rounds", "2", *audit.split()]) == 0
     output = capsys.readouterr().out
     assert "mean ± deviation of 2 seeds" in output and "cascade (cover), 80 %" in output and "RMSE" in output

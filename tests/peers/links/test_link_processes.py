@@ -43,6 +43,7 @@ def needs_namespaces():
         pytest.skip("network namespaces need root and iproute2")
 
 
+@pytest.mark.ci_every(2)
 @pytest.mark.parametrize("size, steps", [(19_000, 120), (2_500_000, 24)])
 def test_owners_are_killed_at_any_moment(size, steps, make_team, tmp_path):
     addresses, draw = [card.address for card in make_team("CLC").cards], random.Random(size)

@@ -395,6 +395,7 @@ def test_check_lists_the_messages_of_a_pruning(tmp_path, monkeypatch, capsys):
     assert all(item in said for item in (*disclosure.MASKED_IN_PRUNING, "how many samples you keep", "can reveal"))
 
 
+@pytest.mark.ci_every(2)
 @pytest.mark.slow
 @pytest.mark.parametrize("pruning", [AUTO, CASCADE], ids=["if", "cascade"])
 def test_owners_that_are_killed_in_every_phase_end_with_the_same_bits(team, tmp_path, pruning):

@@ -206,6 +206,7 @@ def test_folders_are_readable_and_say_nothing_of_this_machine(exported):
     assert json.loads((folder / "sentences" / "exported.json").read_bytes())["unit"] == "€"
 
 
+@pytest.mark.ci_every(3)
 @pytest.mark.slow
 @pytest.mark.parametrize("name", ["pooled", "gpt2", "dinov2"])
 def test_networks_of_the_hub_with_lora_are_also_onnx(tmp_path, name):

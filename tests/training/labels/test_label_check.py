@@ -149,6 +149,7 @@ SPECIAL = {
 }
 
 
+@pytest.mark.ci_every(2)
 @pytest.mark.slow
 @pytest.mark.parametrize("name", sorted({*BUILT_IN, *SPECIAL} - {"ridge"}))
 def test_every_algorithm_is_checked_and_a_replay_gives_the_kept_models(name, tmp_path):

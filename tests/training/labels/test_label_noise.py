@@ -162,6 +162,7 @@ def test_a_worker_that_holds_a_rare_label_does_not_raise_the_estimate():
     assert by_label == pytest.approx(together, rel=0.02)
 
 
+@pytest.mark.ci_every(3)
 @pytest.mark.slow
 @pytest.mark.parametrize("mistakes", ["none", "random", "pairs"])
 def test_the_quick_calibration_of_many_classes_agrees_with_the_thorough_one(mistakes):

@@ -92,6 +92,7 @@ def test_every_way_of_training_is_checked(tmp_path, checked, flags):
     assert checked == [stage / "model.safetensors"] and "model_difference" not in dl.open(stage).summary
 
 
+@pytest.mark.ci_every(3)
 @slow
 @pytest.mark.filterwarnings("ignore:the model always gives")
 @pytest.mark.parametrize("name", [name for name in NETWORKS if name not in ("resnet34", "resnet50", "mlp_deep")])

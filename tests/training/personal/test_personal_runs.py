@@ -181,6 +181,7 @@ def test_a_real_owner_may_do_without(tmp_path):
     assert all(run.stage1.is_finished and not run.stage1.personal_path.exists() for run in team.runs)
 
 
+@pytest.mark.release
 @in_own_process
 def test_a_gpu_gives_the_personal_models_of_a_cpu():
     X, _ = read_new_rows("south")

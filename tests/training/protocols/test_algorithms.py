@@ -104,6 +104,7 @@ def test_cascade_is_exact(name, directed):
         assert -scores_n[i].item() == pytest.approx(finite_difference(job, i), rel=1e-5, abs=1e-12)
 
 
+@pytest.mark.ci_every(3)
 @pytest.mark.slow
 @pytest.mark.parametrize("name", [*CASES, *LOSSY])
 @pytest.mark.filterwarnings("ignore:--protocol d2 adjusts the weights")
@@ -122,6 +123,7 @@ def test_replicas_are_runs_of_their_own(name, directed):
     assert not torch.equal(ends[1], ends[2])
 
 
+@pytest.mark.ci_every(2)
 @pytest.mark.slow
 @pytest.mark.parametrize("engine", ["vmap", "threads", "graph"])
 @pytest.mark.parametrize("name", ["d2", "scaffold", "fedprox", "relay"])

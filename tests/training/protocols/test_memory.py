@@ -56,6 +56,7 @@ class Held(TorchDispatchMode):
         self.now -= size
 
 
+@pytest.mark.ci_every(3)
 @pytest.mark.slow
 @pytest.mark.parametrize("engine", ["loop", "vmap"])
 @pytest.mark.parametrize("protocol", [name for name in PROTOCOLS if name != "ridge"])  # it trains none

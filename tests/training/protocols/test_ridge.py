@@ -111,7 +111,7 @@ def test_values_are_predicted_as_by_scikit_learn(tmp_path):
     assert error < 2 * np.abs(central.predict(inputs_nF) - targets_n).mean() + 0.1
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_scores_predict_retraining(tmp_path):
     words = ["--protocol", "ridge", "--max_train", "1000", "--num_workers", "6", "--quiet", "--no-plots"]
     words += ["--results_dir", str(tmp_path), "--run_name", "a", "--audit", "--audit_fraction", "0.01"]

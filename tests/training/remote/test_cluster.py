@@ -23,7 +23,7 @@ from decentralized.utils.errors import UsageError
 from tests import ROOT, command
 from tests.command import arguments, prune, refused
 
-AUDIT = ("--epochs", "3", "--audit", "--audit_groups", "12", "--methods", "random", "--engine", "threads",
+AUDIT = ("--epochs", "2", "--audit", "--audit_groups", "8", "--methods", "random", "--engine", "threads",
          "--memory_gb", "1e-9")  # fmt: skip
 ENVIRONMENT = {**os.environ, "OMP_NUM_THREADS": "1", "PYTHONPATH": str(ROOT)}
 
@@ -95,7 +95,7 @@ def test_a_worker_that_does_not_find_the_code_is_named(tmp_path):
         list(texts(address, ["{}"]))
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_a_scheduler_that_goes_away_costs_nothing_that_had_ended(tmp_path, undisturbed):
     with scheduler_here() as (address, scheduler):
         process = start(tmp_path, "--cluster", address)

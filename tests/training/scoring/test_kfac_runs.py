@@ -38,6 +38,7 @@ def test_an_explanation_has_the_ends_of_the_whole_matrix(run, method):
     assert table["sample"][:5].tolist() == matrix.loc["test 4"].nlargest(5).index.tolist()
 
 
+@pytest.mark.slow
 def test_the_report_and_the_output_name_the_method(run, capsys):
     words = ["--stage1_dir", str(run.folder), "--explain", "0", "--no-plots"]
     assert main_pruned.main(words) == 0 and "exact derivative (cascade)" in capsys.readouterr().out
@@ -117,6 +118,7 @@ def test_a_worker_that_trains_alone_is_explained_by_its_own_samples(tmp_path):
     assert set(run.explain([0, 1], "kfac").worker) == {run.summary["model_of_worker"]}
 
 
+@pytest.mark.slow
 def test_a_regression_is_scored_by_its_loss_under_the_names_of_its_rows(tmp_path):
     frame = load_diabetes(as_frame=True).frame.rename(index="patient {}".format)
     run = dl.train(frame, label_column="target", model="linear", results_dir=tmp_path, **SMALL | {"epochs": 60})
@@ -134,6 +136,7 @@ def test_a_repeat_has_other_weights_and_batches_on_the_same_shards():
     assert run_retrainings(job, work | {"repeat": 0}) == run_retrainings(other, work) != run_retrainings(job, work)
 
 
+@pytest.mark.slow
 def test_an_audit_with_repeats_has_the_ceiling(run):
     table = run.audit(methods=["kfac"], audit_repeats=2, audit_groups=6, audit_fraction=0.5, audit_queries=3)
     values = [pd.Series(read_json(path)["values"]).drop("0") for path in run.folder.glob("retrainings-*")]

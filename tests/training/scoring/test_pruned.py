@@ -38,6 +38,7 @@ def stamps(path) -> dict:
 # ---- the flow -----------------------------------------------------------------------------------------
 
 
+@pytest.mark.fast_cases(1)
 @pytest.mark.parametrize("method", ["if", "dice", "delete"])
 def test_the_command_alone_runs_both_stages_and_says_so(tmp_path, capsys, method):
     folder = prune(tmp_path, "--pruning_algorithm", method, "--stage", "2", "--train_ratio", "0.6")
@@ -368,7 +369,8 @@ def test_retraining_one_by_one_gives_the_same(tmp_path):
     np.testing.assert_allclose(*sums, rtol=1e-3, atol=1e-5)
 
 
-@pytest.mark.slow
+@pytest.mark.release
+@pytest.mark.ci_every(2)
 @pytest.mark.parametrize(("engine", "cluster"), [("threads", "local:2"), ("vmap", "local:1")])
 @pytest.mark.usefixtures("forked_processes")
 def test_retraining_on_a_cluster_gives_the_same(tmp_path, engine, cluster):
@@ -385,7 +387,7 @@ def test_retraining_on_a_cluster_gives_the_same(tmp_path, engine, cluster):
     assert again["methods"].keys() == record["methods"].keys()
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_cascade_finds_flipped_labels(tmp_path):
     folder = prune(tmp_path, *NOISY, "--flip_labels", "0.2", "--audit", "--audit_groups", "3", "--methods", "cascade",
                    "random", "--pruning_algorithm", "random")  # fmt: skip

@@ -171,6 +171,7 @@ def test_images_keep_their_size_and_the_meaning_of_a_pixel(tmp_path, way):
     torch.testing.assert_close(second.model(inputs), first.model(inputs), atol=1e-4, rtol=1e-4)
 
 
+@pytest.mark.ci_every(2)
 @pytest.mark.slow
 @pytest.mark.parametrize("way", ["module", "file"])
 def test_a_table_is_read_by_the_columns_of_the_model(tmp_path, way):
@@ -228,6 +229,7 @@ def test_texts_keep_their_tokenizer_and_their_places(tmp_path, texts, way):
     assert_same(continue_run(way, second, texts[0], dataset_name="text", name="third"), second, texts[1])
 
 
+@pytest.mark.ci_every(2)
 @pytest.mark.slow
 @pytest.mark.parametrize(
     "way, flags",

@@ -126,7 +126,7 @@ def make_wide_table(rows, columns):
     return table.assign(y=table.gene0 > table.gene1)
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_a_wide_table_gets_a_network_that_ignores_noise(tmp_path):
     run, summary = train(make_wide_table(250, 120), tmp_path, compare_alone=False)
     assert run.config["model"] == "mlp_wide" and summary["test_accuracy"] > 0.85

@@ -78,6 +78,7 @@ class Killed(BaseException):
 STEPS = ["shutil.copytree", "bind_states", "shutil.rmtree", "write_json", "describe"]
 
 
+@pytest.mark.ci_every(2)
 @pytest.mark.slow
 @pytest.mark.parametrize("name", STEPS)
 @pytest.mark.parametrize("call", [1, 2])

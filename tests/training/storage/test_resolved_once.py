@@ -39,7 +39,7 @@ def test_a_table_with_owners_beside_another_run(command, calls, tmp_path, monkey
     words = ["--dataset_path", tmp_path / "rows.csv", "--owner_column", "clinic", "--results_dir", tmp_path / "results",
              "--epochs", "1", "--no-plots", "--no-compare_alone", "--quiet"]  # fmt: skip
     assert command(words) == 0
-    assert calls == {"make_parser": 1, "recognize": 9, "load_dataset": 1}  # as formats 15 to 8 and older ones do
+    assert calls == {"make_parser": 1, "recognize": 1, "load_dataset": 1}
     write_table(tmp_path / "rows.csv", 91)
     assert command([*words, "--resume"]) == 2 and "the data differ" in capsys.readouterr().err
 

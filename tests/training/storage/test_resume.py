@@ -175,6 +175,7 @@ RESUMED = [
 ]
 
 
+@pytest.mark.ci_every(2)
 @pytest.mark.slow
 @pytest.mark.parametrize("flags", RESUMED, ids=lambda flags: " ".join(flags[:2]))
 def test_other_runs_resume_too(tmp_path, flags):

@@ -60,7 +60,7 @@ def test_squeezenet_trains_with_adamw_unless_flags_are_for_sgd(words, expected):
     assert parse(ValuationConfig, ["--model", "squeezenet"], "").optimizer == "sgd"
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_squeezenet_learns_the_digits(tmp_path):
     """In three epochs it learns them. Under SGD it stays near chance (docs/manual/networks.md)."""
     run = dl.train("digits", "squeezenet", epochs=3, num_workers=2, results_dir=tmp_path, quiet=True)

@@ -410,6 +410,7 @@ def rest_of(words: str, name: str) -> tuple[str, ...]:
     )
 
 
+@pytest.mark.ci_every(2)
 @pytest.mark.fast_cases(1)
 @pytest.mark.parametrize("words", sorted(HARMLESS))
 def test_a_flag_that_is_said_to_do_nothing_does_nothing(words, without, tmp_path):

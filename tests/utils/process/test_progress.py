@@ -188,6 +188,7 @@ def test_the_evaluations_that_a_user_asks_for_are_made():
 # ---- scoring ----------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.ci_every(3)
 @pytest.mark.slow
 @pytest.mark.parametrize("memory", [pytest.param("4", marks=pytest.mark.slow), "1e-9"])
 @pytest.mark.parametrize("snapshots", [True, False])

@@ -81,6 +81,7 @@ def test_several_figures_get_files_of_their_own(finished_run, tmp_path, capsys):
     assert imread(tmp_path / "f_class_mix.png").shape[:2] == (300, 450)
 
 
+@pytest.mark.ci_every(3)
 @pytest.mark.slow
 @pytest.mark.parametrize("width", [3.4, 5, 7])
 def test_no_texts_touch_in_a_column_or_on_a_page(finished_run, width):

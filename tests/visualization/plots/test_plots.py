@@ -357,6 +357,7 @@ def test_every_picture_takes_any_name():
 # ---- small and odd runs -------------------------------------------------------------------------
 
 
+@pytest.mark.ci_every(4)
 @pytest.mark.slow
 @pytest.mark.parametrize("workers", [1, 2, pytest.param(300, marks=pytest.mark.slow)])
 @pytest.mark.parametrize("rounds", [1, 2])

@@ -242,7 +242,7 @@ def test_a_run_that_diverged_says_so(copied):
     assert "not finite in 1 logged rounds" in page.text
 
 
-@pytest.mark.slow
+@pytest.mark.release
 @pytest.mark.pixels
 def test_a_report_of_many_workers_and_rounds_stays_small(copied):
     stage, N, T = copied / "stage1", 700, 300

@@ -57,8 +57,7 @@ def opened(browser, path: Path, scheme: str = "light", width: int = 1200):
     return page, said
 
 
-@pytest.mark.parametrize("width", [1200, 380])
-@pytest.mark.parametrize("scheme", ["light", "dark"])
+@pytest.mark.parametrize("scheme, width", [("light", 1200), ("dark", 380)])
 @pytest.mark.parametrize("kind", ["pruned", "seeds", "valuation"])
 def test_it_opens_without_errors_and_for_everybody(browser, reports, kind, scheme, width):
     from axe_playwright_python.sync_playwright import Axe

@@ -145,7 +145,7 @@ def test_pruning_works_on_a_run_of_several_processes(tmp_path):
     assert (tmp_path / "r" / "comparison.json").exists()
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_a_killed_rank_is_restarted_and_ends_the_same(tmp_path):
     """The undisturbed run is made in this process: on a ring, two processes give the bits of one."""
     flags = "--model mlp --epochs 30 --quiet --no-plots --engine threads --threads 1 --checkpoint_every 3".split()

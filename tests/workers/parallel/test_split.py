@@ -233,7 +233,7 @@ def test_scores_of_a_split_run_are_those_of_the_whole(tmp_path):
     assert len({(folder / "influence/cascade.zarr/scores/c/0").read_bytes() for folder in folders}) == 1
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_a_thousand_layers_learn_in_two_stages(tmp_path):
     flags = ("--model", "mlp_deep", "--engine", "auto", "--num_workers", "1", "--protocol", "local",
              "--partition", "iid", "--eval_every", "100")  # fmt: skip
