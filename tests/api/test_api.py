@@ -8,6 +8,7 @@ import json
 from unittest import mock
 
 import pytest
+import torch
 
 from decentralized.utils import registry
 from decentralized.utils.args import Config
@@ -25,7 +26,6 @@ SHORTER = {  # the calls of the pages, on less work
     "checked_labels=checked)": "checked_labels=checked, epochs=3)",
     'keep=[0.7, 0.9], selection="top", epochs=5': 'keep=[0.7], selection="top", epochs=2, eval_every=100',
     'run.influence("wrong")': "run.influence([0, 1])",
-    "X, y = load_digits(return_X_y=True)": "X, y = (part[:1000] for part in load_digits(return_X_y=True))",
 }
 TUTORIAL = ROOT / "examples" / "tutorial.ipynb"
 
@@ -45,6 +45,7 @@ def run_page(tmp_path, monkeypatch, registries):
     monkeypatch.chdir(tmp_path)
 
     def run_blocks(page):
+        torch.manual_seed(0)  # the pages build their modules without a seed
         namespace: dict = {"__name__": "page"}
         for block in read_blocks(page):
             for full, short in SHORTER.items():
@@ -96,8 +97,6 @@ def test_what_a_program_registers_is_a_choice_at_once(registries):
 
 def test_data_of_a_program_are_read_anew(registries):
     """No cache knows whether they changed."""
-    import torch
-
     from decentralized.data.core.arrays import Arrays
     from decentralized.data.dataset_loader import load_dataset
     from decentralized.data.tasks.classification import Classification
@@ -114,8 +113,6 @@ def test_data_of_a_program_are_read_anew(registries):
 @pytest.mark.slow
 def test_owners_are_counted_wherever_a_configuration_is_taken(registries, tmp_path):
     """``partition="natural"`` without ``num_workers``, as the commands take it."""
-    import torch
-
     from decentralized.data.core.arrays import Arrays, Owners
     from decentralized.data.tasks.classification import Classification
     from decentralized.training.runner import train_run, train_seeds
