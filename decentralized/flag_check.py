@@ -67,7 +67,9 @@ def read_label_flags(argv: list[str], description: str) -> argparse.Namespace:
     parser.add_argument(
         "--checked_labels", choices=("val",), help="with --check_with: the validation and test labels are checked"
     )
-    parser.add_argument("--device", metavar="NAME", help="auto, cpu, cuda or cuda:K (default: that of the run)")
+    parser.add_argument(
+        "--device", metavar="NAME", help="the device: auto, cpu, cuda or cuda:K (default: that of the run)"
+    )
     parser.add_argument("--code", nargs="+", default=[], metavar="FILE.py:FUNCTION", help=CODE)
     parser.add_argument("--no-plots", dest="plots", action="store_false", help="do not write the plot and the report")
     parser.add_argument("--quiet", action="store_true", help="show no progress bars")

@@ -106,16 +106,21 @@ def read_sheet(
         is_left_out = any(_is_marked(cells[name], where) for name in marks)
         if not is_filled(cells["checked"]) and not is_left_out:
             continue
-        if (word := cells.get("split", "").lower()) not in ("", *PARTS):
-            raise UsageError(f"{where}: {shortened(word)} in split is not train, val or test: correct it.")
-        shown = {name: cell for name, cell in cells.items() if name not in SHEET_COLUMNS}
-        row = CheckedRow(where, cells["source"], cells["checked"], PARTS.get(word, ""), cells.get("label"), shown)
+        row = _parse_row(cells, where)
         if table and (places := sources.find(row.source)):
             row = add_table_cells(row, table, sources.names[places[0]])
         rows.append(replace(row, is_left_out=is_left_out))
     if all(row.is_left_out for row in rows):
         raise UsageError(f"{flag} has no checked label yet: fill in its column checked.")
     return rows
+
+
+def _parse_row(cells: dict[str, str], where: str) -> CheckedRow:
+    """Return what one line of a sheet says."""
+    if (word := cells.get("split", "").lower()) not in ("", *PARTS):
+        raise UsageError(f"{where}: {shortened(word)} in split is not train, val or test: correct it.")
+    shown = {name: cell for name, cell in cells.items() if name not in SHEET_COLUMNS}
+    return CheckedRow(where, cells["source"], cells["checked"], PARTS.get(word, ""), cells.get("label"), shown)
 
 
 def _is_marked(cell: str, where: str) -> bool:
