@@ -30,12 +30,12 @@ from decentralized.pruning.cleaned_run import count_suspects, retrain_cleaned
 from decentralized.pruning.publishing import describe_loss_curves, describe_new_model, publish_report
 from decentralized.pruning.removal_reasons import publish_checked_data
 from decentralized.training.core.data_split import load_data
-from decentralized.training.labels.checked_judgement import can_refit
 from decentralized.training.labels.earlier_corrections import tabulate_for_review
 from decentralized.training.labels.label_check import check_task
 from decentralized.training.labels.label_listing import describe_counts, format_cell
 from decentralized.training.labels.label_results import write_results
 from decentralized.training.labels.record_store import load_record
+from decentralized.training.labels.refit.checked_judgement import can_refit
 from decentralized.training.labels.sample_record import SampleRecord
 from decentralized.training.scoring.stage1 import open_finished_run
 from decentralized.training.storage.resolve import find_pruning_folder

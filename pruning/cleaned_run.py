@@ -22,7 +22,7 @@ from decentralized.pruning.refitted_models import add_refits
 from decentralized.pruning.retraining import train_and_compare
 from decentralized.pruning.stage2.stage2_record import NewLabels, Origin, Stage2
 from decentralized.training.core.new_labels import read_new_labels
-from decentralized.training.labels.checked_judgement import can_refit
+from decentralized.training.labels.refit.checked_judgement import can_refit
 from decentralized.training.labels.sample_record import SampleRecord
 from decentralized.training.scoring.stage1 import FinishedRun
 

@@ -23,10 +23,10 @@ from torch import Tensor
 from decentralized.pruning.stage2.losing_groups import list_missed_classes
 from decentralized.pruning.stage2.stage_comparison import read_sound_predictions, write_comparison
 from decentralized.training.core.prepared_job import Job
-from decentralized.training.labels.checked_correction import draw_stand_ins, refit_last_layer
-from decentralized.training.labels.checked_judgement import count_fold_draws, find_spared, list_fold_groups
 from decentralized.training.labels.checked_run import prepare_check
-from decentralized.training.labels.layer_inputs import NoLastLayer, read_features, read_layer, replace_layer
+from decentralized.training.labels.refit.checked_correction import draw_stand_ins, refit_last_layer
+from decentralized.training.labels.refit.checked_judgement import count_fold_draws, find_spared, list_fold_groups
+from decentralized.training.labels.refit.layer_inputs import NoLastLayer, read_features, read_layer, replace_layer
 from decentralized.training.measuring.final_result import figures_of, measure_lead, write_model
 from decentralized.training.scoring.stage1 import FinishedRun, read_final_state
 from decentralized.training.setup.build import build

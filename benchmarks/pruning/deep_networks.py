@@ -33,10 +33,10 @@ from decentralized.benchmarks.tables import Table
 from decentralized.pruning.kept_samples import select_kept_samples
 from decentralized.pruning.rules.stored_harm import load_harm
 from decentralized.training.core.prepared_job import Job
-from decentralized.training.labels.checked_judgement import judge_by_checked
 from decentralized.training.labels.checked_run import prepare_check
 from decentralized.training.labels.label_check import judge_together
 from decentralized.training.labels.model_outputs import collect_outputs
+from decentralized.training.labels.refit.checked_judgement import judge_by_checked
 from decentralized.training.labels.sample_record import TRAIN
 from decentralized.training.scoring.stage1 import Stage1, open_stage1
 from decentralized.utils.config.parser import parse

@@ -144,7 +144,8 @@ def test_each_model_reads_a_sample_once_while_samples_are_chosen(tmp_path, monke
         return plain(samples, ids)
 
     monkeypatch.setattr(Samples, "plain", count_readings)
-    monkeypatch.setattr("decentralized.training.labels.checked_judgement.limit_changes", lambda _, first, *rest: first)
+    limit_changes = "decentralized.training.labels.refit.checked_judgement.limit_changes"
+    monkeypatch.setattr(limit_changes, lambda _, first, *rest: first)
     select_kept_samples(stage1, "if", "auto")
     for ids in stage1.job.train_ids, stage1.job.val_ids:
         assert readings[int(ids[-1])] == len(choose_rounds(stage1.summary["rounds"]))

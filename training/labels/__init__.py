@@ -12,10 +12,7 @@
     misfiled_batches.py     classes: many samples of one class with the label of one other
     equal_samples.py        equal samples with different labels
     value_outliers.py       regression: which targets are far from the prediction
-    checked_correction.py   --checked_labels: refit the last layer and weigh it against the cheap label, on arrays
-    checked_judgement.py    the same for a run; layer_inputs.py reads and replaces its last layer
-    further_evidence.py     which of its changes are made, where the checked samples lack cheap labels
-    checked_draw.py         whether the checked samples are a random draw, and which images resemble none of them
+    refit/                  the check with --checked_labels
     pretrained_judge.py     --check_with: the same checks on the features of a frozen network
     label_listing.py        the record as a table and in words
     earlier_corrections.py  the corrections that a second review must keep
@@ -24,6 +21,6 @@
     pruning_doubts.py       what selections derive from the record
     margins.py              the mean margin of each sample, for --selection ccs
 
-Only model_outputs.py and layer_inputs.py read inputs, for which an owner needs its own samples and the models. The
+Only model_outputs.py and refit/ read inputs, for which an owner needs its own samples and the models. The
 others fit a few numbers by sums over samples. docs/manual/wrong-labels.md describes the method.
 """

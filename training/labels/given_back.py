@@ -25,8 +25,8 @@ from decentralized.data.tables.table_files import plain_name
 from decentralized.former_names import forward_names
 from decentralized.training.core.data_split import load_data
 from decentralized.training.core.prepared_job import Job
-from decentralized.training.labels.checked_judgement import can_refit
 from decentralized.training.labels.label_listing import cannot_tell
+from decentralized.training.labels.refit.checked_judgement import can_refit
 from decentralized.training.labels.sample_record import Rule, SampleRecord
 from decentralized.utils.random import numpy_rng
 from decentralized.utils.stored.cleaned_files import write_cleaned

@@ -17,17 +17,17 @@ from decentralized.former_names import forward_names
 from decentralized.training.core.new_labels import KINDS, view_labels
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.labels import model_outputs
-from decentralized.training.labels.checked_correction import has_pairs
-from decentralized.training.labels.checked_judgement import (
+from decentralized.training.labels.checked_run import CheckedRun, prepare_check
+from decentralized.training.labels.equal_samples import find_conflicts, settle_conflicts
+from decentralized.training.labels.label_noise import Judgement, judge_classes, judge_findings
+from decentralized.training.labels.refit.checked_correction import has_pairs
+from decentralized.training.labels.refit.checked_judgement import (
     can_refit,
     clear_doubts,
     find_checked,
     judge_by_checked,
     list_cheap_labels,
 )
-from decentralized.training.labels.checked_run import CheckedRun, prepare_check
-from decentralized.training.labels.equal_samples import find_conflicts, settle_conflicts
-from decentralized.training.labels.label_noise import Judgement, judge_classes, judge_findings
 from decentralized.training.labels.sample_record import TRAIN, VAL, Rule, SampleRecord
 from decentralized.training.labels.value_outliers import judge_values
 from decentralized.training.scoring.stage1 import FinishedRun, Stage1

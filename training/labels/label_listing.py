@@ -19,9 +19,9 @@ from decentralized.data.core.file_search import listed
 from decentralized.data.display import describe_inputs
 from decentralized.data.tasks.task import Task
 from decentralized.training.core.prepared_job import Job
-from decentralized.training.labels.checked_judgement import FEWEST_TO_REFIT, can_refit, find_checked, find_spared
 from decentralized.training.labels.label_check import has_rows
 from decentralized.training.labels.misfiled_batches import Batch
+from decentralized.training.labels.refit.checked_judgement import FEWEST_TO_REFIT, can_refit, find_checked, find_spared
 from decentralized.training.labels.sample_record import PARTS, TEST, VAL, Rule, SampleRecord, WrongCounts
 from decentralized.utils.statistics import measure_detection
 from decentralized.utils.stored.formats import FORMAT

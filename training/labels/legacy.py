@@ -12,9 +12,9 @@ from typing import Any
 
 import numpy as np
 
-from decentralized.training.labels.checked_judgement import can_refit
 from decentralized.training.labels.label_check import check_labels
 from decentralized.training.labels.model_outputs import is_solved
+from decentralized.training.labels.refit.checked_judgement import can_refit
 from decentralized.training.labels.sample_record import TEST, SampleRecord
 from decentralized.training.measuring.evaluation_plan import is_large_run
 from decentralized.training.scoring.stage1 import FinishedRun, Stage1

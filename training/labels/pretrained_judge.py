@@ -25,11 +25,11 @@ from torch import Tensor
 from decentralized.data.core.batches import FeatureSamples
 from decentralized.training.core.frozen_features import CONSTANT
 from decentralized.training.core.judge_features import compute_features
-from decentralized.training.labels.checked_judgement import Refitted, can_refit, judge_by_refit
 from decentralized.training.labels.checked_run import CheckedRun
 from decentralized.training.labels.label_check import check_task, judge_labels, list_samples, measure_margins
 from decentralized.training.labels.label_noise import Judgement
 from decentralized.training.labels.model_outputs import solve_leaving_out
+from decentralized.training.labels.refit.checked_judgement import Refitted, can_refit, judge_by_refit
 from decentralized.training.labels.sample_record import TEST, VAL, JudgeResult, Rule, SampleRecord
 from decentralized.utils.stored.formats import FORMAT, Rules
 from decentralized.utils.stored.stopwatch import CHOOSING, count_time

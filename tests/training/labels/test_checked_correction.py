@@ -5,8 +5,8 @@ import pytest
 import torch
 from sklearn.linear_model import LogisticRegression
 
-from decentralized.training.labels import checked_correction
-from decentralized.training.labels.checked_correction import apply_layer, correct_labels, refit_last_layer
+from decentralized.training.labels.refit import checked_correction
+from decentralized.training.labels.refit.checked_correction import apply_layer, correct_labels, refit_last_layer
 
 N, V = 900, 150
 

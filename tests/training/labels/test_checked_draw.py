@@ -6,8 +6,8 @@ import torch
 from torch.nn.functional import one_hot
 
 from decentralized import main_pruned
-from decentralized.training.labels.checked_correction import find_unjudged
-from decentralized.training.labels.checked_draw import find_strays, weigh_checked
+from decentralized.training.labels.refit.checked_correction import find_unjudged
+from decentralized.training.labels.refit.checked_draw import find_strays, weigh_checked
 from decentralized.utils.stored.run_files import read_sources
 from tests.command import refused
 from tests.data.checked.cheap_tables import FLAGS, make_animals

@@ -23,9 +23,9 @@ import torch
 from torch import Tensor
 
 from decentralized.attribution import harm, kfac
-from decentralized.training.labels.checked_correction import weigh_without_pairs
 from decentralized.training.labels.checked_run import CheckedRun
 from decentralized.training.labels.label_noise import Judgement
+from decentralized.training.labels.refit.checked_correction import weigh_without_pairs
 from decentralized.training.labels.sample_record import Rule
 from decentralized.training.scoring.kfac_scores import batch_folds, batch_samples, score_model, weigh_samples
 from decentralized.training.scoring.score_cache import draw_harm_folds

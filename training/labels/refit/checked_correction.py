@@ -23,7 +23,7 @@ import torch
 from torch import Tensor
 from torch.nn.functional import cross_entropy, normalize, one_hot, pad
 
-from decentralized.training.labels.checked_draw import find_avoided
+from decentralized.training.labels.refit.checked_draw import find_avoided
 from decentralized.utils.random import derive_seed, draw_folds, numpy_rng
 
 SCALES = (0.0, 0.5, 1.0)  # of the trained layer, from which a refit starts; 0 forgets it

@@ -19,13 +19,13 @@ from torch import Tensor
 
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.labels import model_outputs
-from decentralized.training.labels.checked_correction import DRAWS, apply_layer, correct_labels, find_unjudged
-from decentralized.training.labels.checked_draw import find_strays, weigh_checked
 from decentralized.training.labels.checked_run import CheckedRun
-from decentralized.training.labels.further_evidence import limit_changes
 from decentralized.training.labels.label_noise import TINY, Judgement
-from decentralized.training.labels.layer_inputs import NoLastLayer, read_features, read_layer
 from decentralized.training.labels.memorization import remove_memorization
+from decentralized.training.labels.refit.checked_correction import DRAWS, apply_layer, correct_labels, find_unjudged
+from decentralized.training.labels.refit.checked_draw import find_strays, weigh_checked
+from decentralized.training.labels.refit.further_evidence import limit_changes
+from decentralized.training.labels.refit.layer_inputs import NoLastLayer, read_features, read_layer
 from decentralized.training.labels.sample_record import Rule, WrongCounts
 
 FEWEST_TO_REFIT = 10  # validation samples
