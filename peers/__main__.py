@@ -54,8 +54,10 @@ HELP = {
 @command
 def main(argv: list[str]) -> None:
     """Parse the command line, and run the command that it names."""
-    from decentralized.utils.errors import check_installed
+    from decentralized.utils.errors import UsageError, check_installed
 
+    if any(word.partition("=")[0] in ("--check_with", "--check-with") for word in argv):
+        raise UsageError("a team cannot use --check_with, whose judge needs the images of all owners in one place.")
     asked = make_parser().parse_args(argv)
     check_installed(["cryptography", "grpc"], "peers", "a team")
     from decentralized.peers.commands import COMMANDS

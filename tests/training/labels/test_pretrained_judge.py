@@ -12,6 +12,7 @@ from scipy.special import expit
 
 import decentralized as dl
 from decentralized import check_labels, main_pruned
+from decentralized.peers.__main__ import main as run_team
 from decentralized.pruning.experiment.pruning_grid import plan_experiment
 from decentralized.training import grid
 from decentralized.training.core import judge_features
@@ -20,7 +21,9 @@ from decentralized.training.labels import pretrained_judge
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.visualization.report import write_report
 from tests.command import arguments, load, prune, read_files, refused, train
+from tests.gpu.stand_in import stand_in
 from tests.networks.test_published_networks import publish
+from tests.own_process import in_own_process
 
 COLOURS = ("red", "green", "blue")
 
@@ -124,6 +127,57 @@ def test_a_blind_judge_is_named_and_a_drawn_validation_set_is_not_trusted(photos
 def test_what_cannot_be_judged_is_refused_before_stage_1(flags, cause, tmp_path, capsys):
     words = arguments(tmp_path, "--wrong_labels", "drop", "--check_with", *flags.split())
     assert cause in refused(capsys, main_pruned.main(words)) and not list(tmp_path.rglob("metrics.jsonl"))
+
+
+def test_a_team_is_told_why_it_has_no_judge(capsys):
+    assert "images of all owners" in refused(capsys, run_team(["prune", "team.json", "--check_with", "hf:any"]))
+
+
+def count_wrong_labels(run):
+    cleaned = pd.read_csv(run / "cleaned.csv")
+    return (cleaned.corrected_label != cleaned.source.str.extract(r"([a-z]+)_\d")[0]).sum()
+
+
+@pytest.mark.slow
+def test_a_network_of_timm_judges_the_shuffled_list_of_several_owners(photos, tmp_path, monkeypatch):
+    load_model = judge_features.load_model
+
+    def load_without_download(*given, **_):
+        model = load_model(*given, seed=0)
+        model.pixels = (0.5,) * 3, (0.5,) * 3
+        return model
+
+    monkeypatch.setattr(judge_features, "load_model", load_without_download)
+    folder = shutil.copytree(photos[1], tmp_path / "owned")
+    files = pd.Series(sorted(path.relative_to(folder) for path in folder.rglob("*.png"))).sample(frac=1, random_state=0)
+    rows = [(file, file.parts[1], file.parts[0], f"clinic {i % 4}") for i, file in enumerate(files)]
+    pd.DataFrame(rows, columns=["file", "labels", "split", "owner"]).to_csv(folder / "manifest.csv", index=False)
+    flags = "--owner_column owner --checked_labels val --check_with timm:test_resnet --wrong_labels relabel"
+    assert count_wrong_labels(prune(tmp_path, "--dataset_path", folder, *flags.split())) == 0
+
+
+@pytest.mark.slow
+@in_own_process
+def test_the_judge_runs_on_the_device(judge, photos, tmp_path):
+    stage = train(tmp_path, *photos, "--checked_labels", "val")
+    with stand_in(), pytest.MonkeyPatch.context() as patch:
+        patch.setenv("XDG_CACHE_HOME", str(tmp_path / "cache"))
+        networks, collect = [], judge_features.collect_features
+        patch.setattr(judge_features, "collect_features", lambda *given: networks.append(given[0]) or collect(*given))
+        assert check_labels.main([stage, "--check_with", judge, "--device", "cuda", "--no-plots"]) == 0
+        assert networks[0].device.type != "cpu"
+    assert count_wrong_labels(stage.parent) == 0
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("checks", [(), ("--checked_labels", "val")])
+def test_a_pruning_says_that_an_unsure_model_counts_too_few_wrong_labels(checks, photos, tmp_path, capsys):
+    folder, generator = shutil.copytree(photos[1], tmp_path / "blurred"), np.random.default_rng(0)
+    for path in sorted(folder.rglob("*.png")):
+        colour = np.asarray(Image.open(path)).mean((0, 1)) / 4 + generator.uniform(0, 100, 3)
+        Image.fromarray((colour + generator.uniform(0, 30, (32, 32, 3))).astype("uint8")).save(path)
+    prune(tmp_path, "--dataset_path", folder, "--pruning_algorithm", "if", "--no-control", *checks)
+    assert "may be far too low: for photographs, add --check_with" in capsys.readouterr().err
 
 
 @pytest.mark.parametrize("side, own, stride, chosen", [(32, 518, 14, 98), (32, 224, 32, 96), (900, 518, 14, 224)])
