@@ -2,9 +2,7 @@
 
     python -m benchmarks.labels.judged_cifar --cifar FOLDER    it needs pip install cleanlab ".[pretrained]"
 
-FOLDER has cifar10.npz and cifar100.npz in the archives' order. Their arrays are x_train and x_test (uint8
-[n, 3, 32, 32]), y_train, y_test, and CIFAR-N's labels one_person and worst. The last 500 training images are checked.
-Each result is stored, so the same command continues.
+benchmarks/cifar_arrays.py describes FOLDER. Each result is stored, so the same command continues.
 
 Legend: n training samples, m all judged samples, C classes, F features.
 """
@@ -26,11 +24,10 @@ from sklearn.metrics import f1_score, log_loss
 from sklearn.model_selection import GridSearchCV, KFold, cross_val_predict
 from sklearn.preprocessing import scale
 
+from decentralized.benchmarks.cifar_arrays import CHECKED, register_images
 from decentralized.benchmarks.harness import OwnOptions, Report, benchmark, option
 from decentralized.benchmarks.stored_results import load_result
 from decentralized.benchmarks.tables import Table
-from decentralized.data.core.arrays import Arrays
-from decentralized.data.tasks.classification import Classification
 from decentralized.pruning.cleaned_run import retrain_cleaned
 from decentralized.pruning.prune import prune
 from decentralized.pruning.retraining import train_again
@@ -44,10 +41,9 @@ from decentralized.training.scoring.stage1 import FinishedRun, open_finished_run
 from decentralized.utils.config.parser import make_config
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.errors import UsageError
-from decentralized.utils.registry import AUTO, DATASETS
+from decentralized.utils.registry import AUTO
 
 JUDGE = "hf:facebook/dinov2-small"
-CHECKED = 500
 IMAGES = {"cifar10": (range(10_000, 20_000), 2000), "cifar100": (range(11_500), 1000)}  # to train on, and to test
 RETRAINED = ("cifar10 worst", "cifar10 pairs")
 SETS = (*RETRAINED, "cifar10 one_person", "cifar10 clean", "cifar100 one_person", "cifar100 clean")
@@ -88,22 +84,9 @@ def main(options: Options) -> Report:
 def open_run(options: Options, name: str, **flags: Any) -> tuple[FinishedRun, np.ndarray]:
     """Return a finished stage 1 on these labels, and the true labels [n] of its training samples."""
     dataset, labeller = name.split()
-    archive = np.load(Path(options.cifar, f"{dataset}.npz"), allow_pickle=False)
     trained, tests = IMAGES[dataset]
-    ids = np.r_[trained, -CHECKED:0]
-    is_checked = ids < 0
-    true = archive["y_train"][ids]
-    labels = np.where(is_checked, true, archive[labeller][ids]) if labeller in archive else true
-    arrays = Arrays(
-        torch.from_numpy(archive["x_train"][ids]).contiguous(),
-        torch.from_numpy(labels).long(),
-        torch.from_numpy(archive["x_test"][:tests]).contiguous(),
-        torch.from_numpy(archive["y_test"][:tests]).long(),
-        Classification([str(c) for c in range(true.max() + 1)]),
-        val_n=torch.from_numpy(is_checked),
-    )
     key = f"{dataset}_{labeller}"
-    DATASETS[key] = lambda *_: arrays
+    true_n = register_images(options.cifar, key, trained, range(tests))
 
     # The judge does not read stage 1, so only a run that is retrained needs a good one.
     flags |= {"model": "cnn_quick", "epochs": 8} if name in RETRAINED else {"model": "linear", "epochs": 1}
@@ -112,7 +95,7 @@ def open_run(options: Options, name: str, **flags: Any) -> tuple[FinishedRun, np
     flags |= {"dataset_name": key, "seed": options.seed, "augment": "flip", "check_with": JUDGE, "threads": 1}
     flags |= {"results_dir": options.results_dir, "run_name": f"{key}_{options.seed}", "resume": True, "control": False}
     flags |= {"wrong_labels": "relabel", "stage2_from": "stage1"}
-    return open_finished_run(make_config(PruningConfig, flags)), true[~is_checked]
+    return open_finished_run(make_config(PruningConfig, flags)), true_n
 
 
 def compare_labels(given_n: np.ndarray, corrected_n: np.ndarray, true_n: np.ndarray) -> tuple[float, float, float]:
