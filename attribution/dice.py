@@ -10,10 +10,19 @@ from functools import partial
 import torch
 from torch import Tensor
 
-from decentralized.attribution.method import compute_objective
-from decentralized.attribution.trajectory import Trajectory
+from decentralized.attribution.adjoint import multiply_transposed
+from decentralized.attribution.method import Options, compute_objective
+from decentralized.attribution.trajectory import StoredTrajectory, Trajectory
 from decentralized.former_names import forward_names
-from decentralized.utils.influence import DICE, allow_sampling, propagate_gradients, replay_rows, select_steps
+from decentralized.utils.influence import (
+    DICE,
+    allow_sampling,
+    centre_final_gradients,
+    propagate_gradients,
+    replay_rows,
+    select_steps,
+    sum_rates,
+)
 from decentralized.utils.process.devices import send
 from decentralized.utils.process.progress import Progress, ignored
 
@@ -31,6 +40,17 @@ def score_worker_pairs(trajectory: Trajectory, hops: int = 1, rounds: int = 5, p
         table_NN -= differentiate_pairs(trajectory, t, hops) * share_N[:, None] * num_steps
         progress(1)
     return table_NN
+
+
+def score_centred_pairs(trajectory: StoredTrajectory, objective: str) -> Tensor:
+    """Return the same table for the centred scores."""
+    centred_NP = centre_final_gradients(trajectory, Options(objective=objective))
+    with allow_sampling(trajectory, 0):
+        data_NP = trajectory.shard_gradient(trajectory.final())
+    own_NN = torch.eye(trajectory.num_workers, dtype=torch.float64)
+    reach_NN = own_NN + multiply_transposed(trajectory.step(trajectory.num_steps - 1).mixing, own_NN)
+    products_NN = (data_NP @ centred_NP.T).double().cpu()
+    return sum_rates(trajectory) * reach_NN * products_NN / trajectory.shard_sizes_N[:, None]
 
 
 def differentiate_pairs(trajectory: Trajectory, t: int, hops: int) -> Tensor:

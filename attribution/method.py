@@ -64,6 +64,7 @@ class Options:
     objective: str = "loss"
     own: tuple[str, ...] = ()  # words NAME=VALUE, of which a user's method gets those that it declares
     kfac_checkpoints: int = 1
+    is_centred: bool = False  # DICE and Delete; otherwise they follow their papers
 
 
 class Memory(NamedTuple):
@@ -211,6 +212,11 @@ def weigh_workers(num_workers: int, target: str) -> Tensor:
     if target.startswith("worker:"):
         return torch.nn.functional.one_hot(torch.tensor(int(target[7:])), num_workers).double()
     return torch.full((num_workers,), 1.0 / num_workers, dtype=torch.float64)
+
+
+def average_rows(rows_ND: Tensor, q_N: Tensor) -> Tensor:
+    """Return the model [1, D] in which the workers have these weights."""
+    return (q_N.to(rows_ND)[:, None] * rows_ND).sum(0, keepdim=True)
 
 
 def compute_objective(trajectory: Trajectory, rows_ND: Tensor, target: str) -> tuple[Tensor, Tensor]:

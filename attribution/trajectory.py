@@ -208,3 +208,13 @@ class SamplingTrajectory(Protocol):
 
     def draw_samples(self, t: int) -> AbstractContextManager[None]:
         """Let ``validation_gradient`` and ``shard_gradient`` read only some samples for each worker, drawn by t."""
+
+
+class StoredTrajectory(Trajectory, Protocol):
+    """Mark a simulated run, which has the samples of all workers and some of its models at hand."""
+
+    def read_late_models(self, count: int, target: str) -> Iterator[Tensor]:
+        """Yield the last models [1, D] that a run keeps, or those of worker K. Missing ones are replayed."""
+
+    def training_gradient(self, row_1D: Tensor, size: int, key: int) -> Tensor:
+        """Estimate the gradient [1, D] of all workers' training loss, from so many samples that ``key`` draws."""

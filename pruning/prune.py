@@ -12,7 +12,7 @@ from typing import Any
 
 import torch
 
-from decentralized.attribution.dice import score_worker_pairs
+from decentralized.attribution.dice import score_centred_pairs, score_worker_pairs
 from decentralized.former_names import forward_names
 from decentralized.pruning.ratio_choice import count_choosing_folds
 from decentralized.pruning.removal_reasons import publish_pruned_data
@@ -24,6 +24,7 @@ from decentralized.pruning.stage2.stage2_record import describe_check_failure, d
 from decentralized.pruning.stage2.stage2_run import Trained
 from decentralized.pruning.stage2.stage_comparison import describe_judging, describe_training_change
 from decentralized.training.core.validation_set import advise_more_validation
+from decentralized.training.scoring.own_methods import describe_formula
 from decentralized.training.scoring.reliability import doubt_scores
 from decentralized.training.scoring.score_cache import load_scores, select_fold
 from decentralized.training.scoring.stage1 import Stage1
@@ -71,6 +72,7 @@ def sweep(stage1: Stage1) -> dict[str, Any]:
     }
     for method in config.methods:
         record |= describe_selection(stage1, method, *config.sweep)
+        record |= describe_formula(config, method)
         record |= describe_check_failure(stage1, method, min(config.sweep))
         record |= describe_judging(stage1, method, min(config.sweep))
         record |= explain_missing_harm(stage1, method, min(config.sweep))
@@ -115,7 +117,9 @@ def write_node_view(stage1: Stage1, method: str) -> Path:
     sums_N = torch.zeros(stage1.run.num_workers, dtype=torch.float64)
     sums_N.index_add_(0, worker_n[is_held], scores_n[is_held])
     table = None
-    if method == "dice" and config.plots:
+    if method == "dice" and config.plots and config.is_centred:
+        table = score_centred_pairs(stage1.run, stage1.job.objective).tolist()
+    elif method == "dice" and config.plots:
         steps = len(select_steps(stage1.run.num_steps, config.dice_hops, config.dice_rounds))
         with bar(steps, "influence between workers (dice)", "step", config.quiet) as ticks:
             table = score_worker_pairs(stage1.run, config.dice_hops, config.dice_rounds, ticks.update).tolist()

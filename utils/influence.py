@@ -13,6 +13,9 @@ In the formulas, worker j holds sample i among its n_j samples. x_j^t are its pa
 mixing matrix. w_i is the weight of the sample in training, and q_j = 1/N that of the worker in the objective (--target
 can name one worker instead). A scored step stands for S_t steps of the training.
 
+DICE and Delete have two formulas each (--score_formula). Their sections give the published ones. The last section gives
+our centred ones, which are the default, and says how and why they differ.
+
 DICE and Delete take a sample's gradient in evaluation mode. So unlike the real step, it omits BatchNorm's batch
 statistics. The effect on the ranks was not measured.
 
@@ -26,16 +29,24 @@ import contextlib
 import warnings
 from collections.abc import Callable, Iterator
 from functools import partial
-from typing import NamedTuple
+from typing import NamedTuple, cast
 
 import torch
 from torch import Tensor, nn
 
 from decentralized.attribution import if_variants
-from decentralized.attribution.adjoint import Adjoint, backpropagate_step, compute_gradient_adjoint
+from decentralized.attribution.adjoint import Adjoint, backpropagate_step, compute_gradient_adjoint, multiply_transposed
 from decentralized.attribution.if_variants import ConvergenceWarning
-from decentralized.attribution.method import Limits, Memory, Method, Options, compute_objective, weigh_workers
-from decentralized.attribution.trajectory import LastLayer, SamplingTrajectory, Trajectory
+from decentralized.attribution.method import (
+    Limits,
+    Memory,
+    Method,
+    Options,
+    average_rows,
+    compute_objective,
+    weigh_workers,
+)
+from decentralized.attribution.trajectory import LastLayer, SamplingTrajectory, StoredTrajectory, Trajectory
 from decentralized.former_names import forward_names
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.progress import Progress
@@ -261,6 +272,8 @@ def score_by_dice(trajectory: Trajectory, options: Options, progress: Progress) 
     """Return the sum over the scored steps of lr <v_j, grad loss_i(x_j^t)> times the factor of :func:`weigh_samples`.
 
     At a scored step every training sample is scored at its own worker's parameters, as if it were in that batch."""
+    if options.is_centred:
+        return score_by_centred_dice(cast(StoredTrajectory, trajectory), options, progress)
     scores_n = torch.zeros((), dtype=torch.float64)
     for t, num_steps in select_steps(trajectory.num_steps, options.dice_hops, options.dice_rounds):
         products_n = differentiate_step(trajectory, t, options)
@@ -276,11 +289,18 @@ def estimate_dice_memory(options: Options) -> Memory:
     return Memory(4, 5 + options.dice_hops, has_hessians=True, remedy="fewer --dice_hops")
 
 
+def count_dice_ticks(trajectory: Trajectory, options: Options) -> int:
+    """Return the length of DICE's progress bar."""
+    if options.is_centred:
+        return 2
+    return len(select_steps(trajectory.num_steps, options.dice_hops, options.dice_rounds))
+
+
 DICE = Method(
     score_by_dice,
     reads=("target", "dice_hops", "dice_rounds"),
-    reads_newer=("objective",),
-    ticks=lambda trajectory, options: len(select_steps(trajectory.num_steps, options.dice_hops, options.dice_rounds)),
+    reads_newer=("objective", "is_centred"),
+    ticks=count_dice_ticks,
     is_batched=True,
     needs_steps=True,
     title="DICE (dice)",
@@ -373,13 +393,14 @@ def score_by_delete(trajectory: Trajectory, options: Options, progress: Progress
 
     The validation gradient is taken once a checkpoint, at the consensus model, which stands for the nodes (``target``
     'worker:K': at worker K's)."""
+    if options.is_centred:
+        return score_by_centred_delete(cast(StoredTrajectory, trajectory), options, progress)
     steps = trajectory.checkpoints(options.delete_checkpoints)
     q_N = weigh_workers(trajectory.num_workers, options.target)
     weight_n = weigh_samples(trajectory, trajectory.num_steps / len(steps)) / trajectory.num_workers
     scores_n = torch.zeros((), dtype=torch.float64)
     for t, rows_ND in trajectory.forwards(steps):
-        model_1D = (q_N.to(rows_ND)[:, None] * rows_ND).sum(0, keepdim=True)
-        _, gradient_1D = trajectory.validation_gradient(model_1D)
+        _, gradient_1D = trajectory.validation_gradient(average_rows(rows_ND, q_N))
         direction_NP = gradient_1D[..., : trajectory.P].expand(*gradient_1D.shape[:-2], len(rows_ND), -1)
         lr, adam = trajectory.step(t).lr, trajectory.adam_step(t)
         if adam is not None:
@@ -390,17 +411,92 @@ def score_by_delete(trajectory: Trajectory, options: Options, progress: Progress
     return scores_n
 
 
+def count_delete_ticks(trajectory: Trajectory, options: Options) -> int:
+    """Return the length of Delete's progress bar."""
+    return LATE_MODELS if options.is_centred else len(trajectory.checkpoints(options.delete_checkpoints))
+
+
 DELETE = Method(
     score_by_delete,
     reads=("target", "delete_checkpoints"),
-    reads_newer=("objective",),
-    ticks=lambda trajectory, options: len(trajectory.checkpoints(options.delete_checkpoints)),
+    reads_newer=("objective", "is_centred"),
+    ticks=count_delete_ticks,
     is_batched=True,
     needs_steps=True,
     title="TracIn (delete)",
     limits=Limits(needs_short_training=True),
     memory=lambda options: Memory(2, 3),
 )
+
+
+# ---- centred DICE and Delete: our formulas ---------------------------------------------------------------------------
+#
+#     c(x) = grad L(x) - beta grad (training loss of all workers)(x)
+#     DICE:    score_i = (w_i / n_j) R <q_j c(x_j) + sum_k q_k W[k, j] c(x_k), grad loss_i(x_j)>   x_k: the final models
+#     Delete:  score_i = (w_i / (N n_j)) R mean over x of <c(x), grad loss_i(x)>                 x: late averaged models
+#
+# At a high learning rate, grad L mostly shows how the model happens to swing at that step, and little of what the data
+# have taught it. The published sums give just these steps the largest weights. So three things differ from the papers:
+#
+# 1. c replaces grad L. The training gradient at the same parameters shares the swing, so the difference has less of it.
+# 2. Only late models count, and all alike. R, the sum of the rates of all steps, replaces lr_t and Adam's derivative.
+#    It only keeps the published scale.
+# 3. These are models that every run stores, so nothing is replayed. DICE takes the workers' final models for both
+#    x^t and x^{t+1}, and the last round's W. Delete takes both gradients at the averaged model.
+#
+# The second brings most of the gain if the rate decays (docs/measurements/influence-results.md). Scores of single
+# predictions, of real owners and of payments keep the published formulas.
+
+# beta. The error swings less than the loss. Its own training gradient is no substitute: that also cancels the signal.
+CENTRING = {"loss": 1.0, "error": 0.1}
+LATE_MODELS = 4  # after 39, 56, 77 and 100 % of the rounds
+DRAWN_FOR_ONE, DRAWN_FOR_EACH = 1000, 250  # training samples for a single model, and for each worker's
+
+
+def centre_gradient(trajectory: StoredTrajectory, rows_MD: Tensor, objective: str, key: int = 0) -> Tensor:
+    """Return c(x) [M, P] of M models. Each has its own draw of training samples, which ``key`` seeds."""
+    with allow_sampling(trajectory, key):
+        _, gradient_MD = trajectory.validation_gradient(rows_MD)
+    size = DRAWN_FOR_ONE if len(rows_MD) == 1 else DRAWN_FOR_EACH
+    for k, row_1D in enumerate(rows_MD.split(1)):
+        gradient_MD[k] -= CENTRING[objective] * trajectory.training_gradient(row_1D, size, key + k)[0]
+    return gradient_MD[:, : trajectory.P]
+
+
+def score_by_centred_dice(trajectory: StoredTrajectory, options: Options, progress: Progress) -> Tensor:
+    """Return what a step on each sample would do to the final models of its worker and of the neighbours."""
+    own_NP = centre_final_gradients(trajectory, options)
+    progress(1)
+    passed_on_NP = multiply_transposed(trajectory.step(trajectory.num_steps - 1).mixing, own_NP)
+    products_n = trajectory.sample_products(trajectory.final(), own_NP + passed_on_NP).double().cpu()
+    progress(1)
+    return products_n * weigh_samples(trajectory, sum_rates(trajectory))
+
+
+def centre_final_gradients(trajectory: StoredTrajectory, options: Options) -> Tensor:
+    """Return q_k c(x_k) for each worker [N, P]. For the target 'consensus', x_k is the averaged model."""
+    rows_ND = trajectory.final()
+    q_N = weigh_workers(trajectory.num_workers, options.target)
+    models_MD = rows_ND if options.target == "nodes" else average_rows(rows_ND, q_N)
+    return q_N.to(rows_ND)[:, None] * centre_gradient(trajectory, models_MD, options.objective)
+
+
+def score_by_centred_delete(trajectory: StoredTrajectory, options: Options, progress: Progress) -> Tensor:
+    """Return the mean product of each sample's gradient with c, over the late models."""
+    N = trajectory.num_workers
+    products = []
+    for key, model_1D in enumerate(trajectory.read_late_models(LATE_MODELS, options.target)):
+        centred_1P = centre_gradient(trajectory, model_1D, options.objective, key)
+        products.append(trajectory.sample_products(model_1D.repeat(N, 1), centred_1P.expand(N, -1)).double().cpu())
+        progress(1)
+    progress(LATE_MODELS - len(products))  # a run of very few rounds has fewer
+    return torch.stack(products).mean(0) * weigh_samples(trajectory, sum_rates(trajectory)) / N
+
+
+def sum_rates(trajectory: Trajectory) -> float:
+    """Return R, estimated from at most 100 steps."""
+    return sum(count * trajectory.step(t).lr for t, count in select_steps(trajectory.num_steps, 1, 100))
+
 
 __path__: list[str] = []  # released programs import utils.influence.method, as if this were a package
 forward_names(__name__)

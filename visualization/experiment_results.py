@@ -43,7 +43,7 @@ class Entry:
     @property
     def label(self) -> str:
         """Return the name of its column in the printed table, and of its curve."""
-        return sentences.spell_method(self.method)
+        return sentences.spell_method(self.method, any(record.get("is_centred") for record in self.records_S))
 
     @property
     def values_S(self) -> list[float]:

@@ -114,6 +114,8 @@ def of_scores(
         raise UsageError(f"{path} is damaged: write it again with main_pruned.py --audit.") from error
     ask = f"main_pruned.py --audit --methods {method}"
     condition(not is_outdated(found["settings"], config), f"the scores ignore the weights of the samples (run {ask})")
+    is_centred = found["settings"].get("options", {}).get("is_centred")
+    condition(not is_centred, f"{scores_path} has centred scores, but payments follow the published formula")
     condition(entry is not None, f"there is no audit of {method} for this run (run {ask})")
     if entry is None:
         return values_N, {"method": method, "audit": None}

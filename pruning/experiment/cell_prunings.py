@@ -69,7 +69,7 @@ from decentralized.visualization.experiment_results import ALL, name_column
 
 SCORING, EXACT_SCORING = 0.4, 1.5  # the time of a method's scores and selection, roughly, in trainings
 # Of a comparison, the table repeats:
-CAVEATS = ("check_failure", "no_harm", "is_reweighted", "judge", "judge_accuracy", "removed_by")
+CAVEATS = ("check_failure", "no_harm", "is_reweighted", "judge", "judge_accuracy", "removed_by", "is_centred")
 
 
 @dataclass(frozen=True)
@@ -215,7 +215,7 @@ def describe_method(stage1: Stage1, comparison: dict[str, Any]) -> dict[str, Any
     """Return what the entry of a stage 2 takes from its comparison."""
     name = name_with_options(stage1.config, str(stage1.config.prunes_by))
     return {
-        "name": name_column(comparison | {"algorithm": name, "judge": None}),
+        "name": name_column(comparison | {"algorithm": name, "judge": None, "is_centred": None}),
         "method": name,
         "selection": get_selection(comparison),
         **{key: comparison[key] for key in ("over_random", *CAVEATS) if key in comparison},

@@ -16,6 +16,7 @@ from decentralized.pruning.stage2.continuation import describe_start
 from decentralized.pruning.stage2.distillation import list_soft_labels
 from decentralized.training.core.new_labels import format_new_labels
 from decentralized.training.labels.record_store import load_record
+from decentralized.training.scoring.own_methods import describe_formula
 from decentralized.training.scoring.stage1 import FinishedRun, Stage1
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.digest import digest_json, digest_tensors
@@ -90,6 +91,7 @@ def describe_pruning(stage1: Stage1, origin: Origin, kept_ids: Tensor, name: str
         "ratio": share,
         **{key: count for key, count in count_steps_and_folds(config, method).items() if count > 1},
         **selection,
+        **describe_formula(config, name),
         "scope": config.prune_scope,
         "kept": len(kept_ids),
         "kept_digest": digest_tensors({"ids": kept_ids}),

@@ -28,6 +28,7 @@ from decentralized.pruning.stage2.stage2_record import (
 from decentralized.training.labels.record_store import load_record
 from decentralized.training.measuring.final_result import measure_lead
 from decentralized.training.measuring.guessing import is_guessing
+from decentralized.training.scoring.own_methods import describe_formula
 from decentralized.training.scoring.reliability import doubt_pruning_scores
 from decentralized.training.scoring.stage1 import FinishedRun, Stage1
 from decentralized.utils.errors import UsageError
@@ -70,6 +71,7 @@ def compare_stages(
         "ratio": 1.0 if method == "noprune" else ratio,
         **count_steps_and_folds(stage1.config, method),
         **describe_selection(stage1, method, ratio),
+        **describe_formula(stage1.config, method),
         **describe_check_failure(stage1, method, ratio),
         **({} if run_dir == stage1.run_dir else describe_training_change(stage1)),
         "seed": stage1.config.seed,

@@ -28,7 +28,7 @@ FOLDERS = """
     training/protocols training/setup training/storage
     training/measuring training/remote training training/scoring
     visualization/drawing visualization/reading visualization/plots visualization/report visualization
-    training/labels pruning/rules pruning/stage2 pruning pruning/experiment
+    training/labels training/labels/refit pruning/rules pruning/stage2 pruning pruning/experiment
     valuation homogeneous/report homogeneous ledger/signing ledger/checking ledger/payment ledger
     federated federated/app
     peers/links peers/exchange peers/agreement peers/learning peers/private peers/pruning peers
@@ -50,6 +50,7 @@ LAYER_OF_FILE = {  # files that lie where readers look for them, and count as pa
     "utils/influence.py": "attribution", "visualization/plot_utils.py": "visualization/plots",
     "pruning/selections.py": "training/scoring",  # the released Stage1.selection asks it
     "pruning/legacy.py": "training/scoring",
+    **{f"training/labels/refit/{path.name}": "training/labels" for path in ROOT.glob("training/labels/refit/*.py")},
 }  # fmt: skip
 # Of these names the folder says which file is meant.
 MAY_REPEAT = {"__init__", "__main__", "legacy", "args", "commands", "demo", "server", "plots", "page", "influence"}

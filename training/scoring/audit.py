@@ -28,6 +28,7 @@ from torch import Tensor
 
 from decentralized.attribution.method import get_title
 from decentralized.former_names import forward_names
+from decentralized.training.scoring.own_methods import describe_formula
 from decentralized.training.scoring.query_scores import score_predictions, select_test_samples
 from decentralized.training.scoring.reliability import measure_smoothness
 from decentralized.training.scoring.retrain import (
@@ -87,6 +88,7 @@ def audit(stage1: Stage1) -> dict[str, Any]:
         stored = {"scores": scores_n[ids], "sample_id": ids, "worker": stage1.run.worker_of_n.cpu()[ids]}
         methods[method] = {
             "title": get_title(method),
+            **describe_formula(config, method),
             "lds": value,
             "interval": list(interval),
             "predicted": predicted_M.tolist(),

@@ -123,7 +123,7 @@ def select_options(config: PruningConfig) -> Options:
     """Return the options of a configuration that are about scoring."""
     names = {field.name for field in dataclasses.fields(Options)}
     values = {name: value for name, value in vars(config).items() if name in names and value is not None}
-    return Options(**values, own=own_methods.list_own_options(config))
+    return Options(**values, own=own_methods.list_own_options(config), is_centred=config.is_centred)
 
 
 def doubt_flags(

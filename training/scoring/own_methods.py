@@ -16,7 +16,7 @@ from typing import Any
 from decentralized.attribution.method import choose_method_options
 from decentralized.training.storage.resolve import find_pruning_folder
 from decentralized.training.storage.run_folder import format_own_text
-from decentralized.utils.config.pruning_flags import PruningConfig
+from decentralized.utils.config.pruning_flags import WITH_TWO_FORMULAS, PruningConfig
 from decentralized.utils.digest import digest_json
 from decentralized.utils.errors import UsageError
 from decentralized.utils.registry import (
@@ -62,7 +62,8 @@ def label_method(config: PruningConfig, method: str) -> str:
 def name_with_options(config: PruningConfig, method: str) -> str:
     """Return the name of a method with its options, which is the same in every run."""
     if not is_of_user(INFLUENCE, method):
-        return method
+        is_other_formula = method in WITH_TWO_FORMULAS and config.score_formula not in (None, config.default_formula)
+        return f"{method}_{config.score_formula}" if is_other_formula else method
     if is_own(method):
         name = short(method).replace(".py:", ".")
     elif method in RESERVED:
@@ -73,6 +74,13 @@ def name_with_options(config: PruningConfig, method: str) -> str:
     if options and name.removesuffix("_own") in BASELINES:
         name = name.removesuffix("_own")  # the options tell it from the baseline
     return format_own_text("_".join((name, *format_options(options))))
+
+
+def describe_formula(config: PruningConfig, label: str) -> dict[str, bool]:
+    """Return what records say of centred scores. ``label``: the name of a method in records."""
+    method = label.removesuffix("_centred")
+    is_centred = config.is_centred and method in WITH_TWO_FORMULAS and not is_of_user(INFLUENCE, method)
+    return {"is_centred": True} if is_centred else {}
 
 
 def digest_method(method: str) -> str | None:

@@ -21,6 +21,7 @@ import torch
 from torch import Tensor
 
 from decentralized.attribution.adjoint import differentiate_adam_step
+from decentralized.attribution.method import average_rows, weigh_workers
 from decentralized.attribution.trajectory import AdamStep, LastLayer, Sent, Step, StepAdjoint
 from decentralized.data.core.batches import Samples
 from decentralized.networks import head
@@ -29,6 +30,7 @@ from decentralized.training.core.final_pass import attach_network, compute_pass,
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.measuring.evaluation_plan import is_large_run
 from decentralized.training.protocols import check_differentiable, find_derivative_obstacle, load_protocol
+from decentralized.training.scoring.training_draw import draw_training_samples
 from decentralized.training.storage import checkpoint
 from decentralized.training.storage.kept_models import choose_rounds, read_model
 from decentralized.utils.errors import UsageError
@@ -384,6 +386,18 @@ class RecordedRun:
             return sorted({min(kept, key=lambda t: abs(t - w)) for w in wanted})
         return wanted
 
+    def read_late_models(self, count: int, target: str) -> Iterator[Tensor]:
+        """Yield the last models [1, D] that a run keeps, or those of worker K. Missing ones are replayed."""
+        q_N = weigh_workers(self.num_workers, target)
+        is_mean = not target.startswith("worker:")
+        for done in choose_rounds(self.rounds)[-count:-1]:
+            model_1D = read_model(self.job, self.run_dir, done) if is_mean and self.run_dir else None
+            if model_1D is None:
+                self._go(self.first_step[done])
+                model_1D = self._protocol.model(self.fleet) if is_mean else average_rows(self.fleet.rows_RD, q_N)
+            yield model_1D
+        yield average_rows(self.final(), q_N)
+
     # ---- single samples -------------------------------------------------------------------------------
 
     @property
@@ -430,6 +444,11 @@ class RecordedRun:
             ids = self._draw_from(self.val_ids, k)
             loss_R[row], gradient_RD[row] = self.derivatives.validation_gradient(rows_RD[row], self.judges, ids)
         return loss_R, gradient_RD
+
+    def training_gradient(self, row_1D: Tensor, size: int, key: int) -> Tensor:
+        """Estimate the gradient [1, D] of all workers' training loss, from so many samples that ``key`` draws."""
+        ids = draw_training_samples(self.job, size, key)
+        return self.derivatives.validation_gradient(row_1D, self.job.samples, ids)[1]
 
     def step_adjoint(self, t: int, rows_ND: Tensor, rho_NP: Tensor, statistics_NS: Tensor) -> StepAdjoint:
         """The transposed derivative of local step t."""

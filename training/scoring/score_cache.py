@@ -234,8 +234,9 @@ def list_score_settings(stage1: ScoredRun, method: str) -> dict[str, Any]:
     options, defaults, reader = select_options(stage1.config), Options(), load_method(method)
     if is_of_user(INFLUENCE, method):  # it may read any; its own are part of its name
         read = {name: value for name, value in vars(options).items() if name != "own"}
-        if options.kfac_checkpoints == defaults.kfac_checkpoints:  # older scores lack it
-            del read["kfac_checkpoints"]
+        for name in ("kfac_checkpoints", "is_centred"):  # older scores lack them
+            if read[name] == getattr(defaults, name):
+                del read[name]
     else:
         newer = [name for name in reader.reads_newer if getattr(options, name) != getattr(defaults, name)]
         read = {name: getattr(options, name) for name in (*reader.reads, *newer)}

@@ -210,6 +210,8 @@ def open_finished_run(config: PruningConfig, introduce: Introduce | None = None)
         raise UsageError(f"{run_dir} is a refitted model, and no training: check, score or prune {stage}.")
     stored = finish_stage1(config, run_dir, introduce)
     config, summary = cast(PruningConfig, stored.config), read_result(run_dir)
+    if stored.is_signed and not config.ledger:  # which decides on the formula of DICE and Delete
+        config = dataclasses.replace(config, ledger=RunFolder(run_dir).read_setup()["config"]["ledger"])
     job = stored.build_job()
     check_same_run(run_dir, job)
     if config.has_added_checks:

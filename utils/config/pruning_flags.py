@@ -61,8 +61,11 @@ NOT_IMAGES = {*OF_DATA, "audiofolder"}
 
 SCORING_FLAGS = {  # which also count where --stage 1 only computes scores
     "pruning_algorithm", "methods", "dice_hops", "dice_rounds", "delete_checkpoints", "if_backend", "target",
-    "objective", "memory_gb", "kfac_checkpoints",
+    "objective", "memory_gb", "kfac_checkpoints", "score_formula",
 }  # fmt: skip
+
+WITH_TWO_FORMULAS = ("dice", "delete")
+OF_PUBLISHED_FORMULAS = ("dice_hops", "dice_rounds", "delete_checkpoints")
 
 METHODS = (*INFLUENCE, "noprune")
 COMPARED = tuple(name for name in INFLUENCE if name not in (*BASELINES, DEEP_METHOD))
@@ -123,6 +126,7 @@ KFAC = When(
 )
 DICE = When(lambda c: _uses(c, "dice"), "it needs the method dice (--pruning_algorithm dice)")
 DELETE = When(lambda c: _uses(c, "delete"), "it needs the method delete (--pruning_algorithm delete)")
+FORMULA = When(lambda c: bool(_methods(c) & {*WITH_TWO_FORMULAS}), "it needs the method dice or delete")
 IF = When(lambda c: _uses(c, "if"), "it needs the method if (--pruning_algorithm if)")
 OBJECTIVE = When(
     lambda c: c.audit or bool(_methods(c) - {"random", "noprune", None}),
@@ -222,15 +226,15 @@ class InfluenceFlags:
     """What scores refer to, and the options of their methods."""
 
     dice_hops: int = flag(
-        1, help="for the method 'dice': number of gossip steps (r) over which the influence of a sample is followed",
+        1, help="for the published 'dice': number of gossip steps (r) over which a sample's influence is followed",
         check=POSITIVE, when=DICE,
     )
     dice_rounds: int = flag(
-        5, help="for the method 'dice': number of evenly spaced training steps that are scored", check=POSITIVE,
+        5, help="for the published 'dice': number of evenly spaced training steps that are scored", check=POSITIVE,
         when=DICE,
     )
     delete_checkpoints: int = flag(
-        10, help="for the method 'delete' (TracIn): number of evenly spaced checkpoints whose gradient products are "
+        10, help="for the published 'delete' (TracIn): number of evenly spaced checkpoints whose gradient products are "
         "summed", check=POSITIVE, when=DELETE,
     )
     if_backend: str = flag(
@@ -385,6 +389,18 @@ class JudgeFlags:
     check_with: str | None = flag(None, help=CHECK_WITH, metavar="NAME", when=CHECKS_LABELS)
 
 
+@flag_group("influence", when=SCORES, changes_results=False)
+class FormulaFlags:
+    """Choose between the two formulas of DICE and Delete (utils/influence.py)."""
+
+    score_formula: str | None = flag(
+        None, help="for the methods 'dice' and 'delete'. 'published' follows the papers, and replays the training. "
+        "'centred' subtracts the training gradient, at late models that the run has stored (default: centred, unless "
+        "the run has a --ledger or you change --dice_hops, --dice_rounds or --delete_checkpoints)",
+        choices=("centred", "published"), when=FORMULA,
+    )
+
+
 class JudgeWithAddedChecks(str):
     """Name a judge that trusts the validation labels, although stage 1 was trained without ``--checked_labels``."""
 
@@ -401,8 +417,8 @@ else:  # as released; new flags follow
 
 @dataclass(frozen=True)
 class PruningConfig(
-    JudgeFlags, StartFlags, RepeatFlags, KfacFlags, DistillationFlags, LaterOptionFlags, CoverFlags, LabelFlags,
-    AuditFlags, InfluenceFlags, SelectionFlags, StageFlags, Config, InOrder,
+    FormulaFlags, JudgeFlags, StartFlags, RepeatFlags, KfacFlags, DistillationFlags, LaterOptionFlags, CoverFlags,
+    LabelFlags, AuditFlags, InfluenceFlags, SelectionFlags, StageFlags, Config, InOrder,
 ):  # fmt: skip
     """Hold the settings of a training, and of the scoring, pruning and auditing that follow it."""
 
@@ -428,6 +444,20 @@ class PruningConfig(
         """Return the method that ``--methods`` names for ``--explain``; None where the run decides."""
         is_named = self.explain and len(self.methods) == 1 and not (self.audit or self.sweep)
         return self.methods[0] if is_named else None
+
+    @property
+    def default_formula(self) -> str:
+        """Return the formula of DICE and Delete where no flag names one. A ledger pays by the published one."""
+        is_published = self.ledger or self._list_published_options() or not self.rules_in_force.has_centred_scores
+        return "published" if is_published else "centred"
+
+    @property
+    def is_centred(self) -> bool:
+        """Return whether DICE and Delete give centred scores."""
+        return (self.score_formula or self.default_formula) == "centred"
+
+    def _list_published_options(self) -> list[str]:
+        return [name for name in OF_PUBLISHED_FORMULAS if getattr(self, name) != getattr(PruningConfig, name)]
 
     @property
     def has_added_checks(self) -> bool:
@@ -505,6 +535,8 @@ class PruningConfig(
                 "or --explain in a command of its own."
             )
         self._check_selection()
+        if self.is_centred and (options := self._list_published_options()):
+            raise UsageError(f"--score_formula centred has no --{options[0]}: remove one of them.")
         if self.check_with is not None and not self.check_with.startswith(("hf:", "timm:")):
             raise UsageError(f"--check_with {self.check_with}: give hf:NAME or timm:NAME, a pretrained network.")
         if self.check_with and self.dp_noise is not None:

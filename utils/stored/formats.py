@@ -345,6 +345,8 @@ class Rules(int):
     has_enlarged_frozen = Since(16)
     # image networks of the hub are fine-tuned at a small rate, with a head from zero; before, like random weights
     has_hub_fine_tuning = Since(16)
+    # DICE and Delete centre their gradient, at stored late models; before, they had only the published formulas
+    has_centred_scores = Since(16)
 
 
 def record_rules(rules: int) -> dict[str, int]:

@@ -92,6 +92,7 @@ class AuditedMethod(TypedDict):
     lds: Number
     interval: Ends | None
     title: str | None
+    is_centred: bool | None
 
 
 class Audit(TypedDict):
@@ -144,6 +145,7 @@ class Comparison(TypedDict):
     epochs: list[float] | None
     models: list[str] | None
     is_distilled: bool | None
+    is_centred: bool | None
     is_continued: bool | None
     is_auto: bool | None
     is_reweighted: bool | None
@@ -181,6 +183,7 @@ class ExperimentStage(TypedDict):
     check_failure: str | None  # why the labels were not checked
     no_harm: list[str] | None  # what follows where the test of harm has found nothing
     is_reweighted: bool | None  # unlike in stage 1, its workers count by their samples
+    is_centred: bool | None  # its scores, of DICE or Delete
     judge: str | None  # of --check_with
     judge_accuracy: float | None
     removed_by: dict[str, Count] | None  # the judge, and the scores
@@ -308,6 +311,7 @@ class Sweep(TypedDict):
     epochs: list[float] | None
     models: list[str] | None
     is_distilled: bool | None
+    is_centred: bool | None
     is_continued: bool | None
     judge: str | None
     judge_accuracy: float | None

@@ -202,6 +202,10 @@ def describe_privacy(found: Mapping[str, Any]) -> str:
 SHORT_METHODS = {
     "dice": "DICE",
     "delete": "Delete",
+    "dice_centred": "centred DICE",
+    "delete_centred": "centred Delete",
+    "dice_published": "published DICE",
+    "delete_published": "published Delete",
     "if": "IF",
     "el2n": "EL2N",
     "random_scores": "random scores",
@@ -228,9 +232,10 @@ REWEIGHTED = "unlike in stage 1, workers count by their samples: --worker_weight
 SMALL_SHARE = 1 / 3  # up to here, grown samples are worth their cost
 
 
-def spell_method(method: str) -> str:
+def spell_method(method: str, is_centred: bool | None = False) -> str:
     """Return the short name of a method for legends, tables and verdicts, such as "IF"."""
-    return SHORT_METHODS.get(method, method)
+    name = SHORT_METHODS.get(method, method)
+    return SHORT_METHODS.get(f"{method}_centred", name) if is_centred else name
 
 
 def spell_selection(selection: str) -> str:
@@ -248,7 +253,7 @@ def get_selection(pruning: Mapping[str, Any]) -> str | None:
 def name_pruning(pruning: Mapping[str, Any]) -> str:
     """Return the method of a pruning or a comparison with its selection, such as "IF (cover)" or "DICE (top) in 2
     steps"."""
-    name = spell_method(pruning["algorithm"])
+    name = spell_method(pruning["algorithm"], pruning.get("is_centred"))
     if selection := get_selection(pruning):
         name += f" ({spell_selection(selection)})"
     if pruning.get("steps", 1) > 1:
@@ -652,7 +657,7 @@ def name_swept_method(method: str, sweep: Mapping[str, Any]) -> str:
     for selection in list_selections():
         if method.endswith(f" ({selection})"):
             return name_pruning({"algorithm": method.removesuffix(f" ({selection})"), "selection": selection})
-    return name_pruning({"algorithm": method, "selection": sweep.get("selection")})
+    return name_pruning({"algorithm": method, **{key: sweep.get(key) for key in ("selection", "is_centred")}})
 
 
 def align_columns(rows: list[list[str]], is_left: bool = False) -> str:
@@ -706,7 +711,9 @@ METHODS = {  # for records before format 14, which lack the titles
 
 def name_method(method: str, record: Mapping[str, Any] | None = None) -> str:
     """Return a scoring method under the title that its record has."""
-    return (record or {}).get("title") or METHODS.get(method, method)
+    record = record or {}
+    title = record.get("title") or METHODS.get(method, method)
+    return f"{title}, centred" if record.get("is_centred") and method in METHODS else title
 
 
 def relate_to_ceiling(lds: float, low: float, ceiling: float | None) -> tuple[float, float] | None:

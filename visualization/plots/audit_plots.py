@@ -52,7 +52,7 @@ def draw_audit(audit: Audit, loss: Measure = LOSS) -> Figure:
         lds, low, high = np.array([method.get("lds"), *(method.get("interval") or (None, None))], dtype=float)
         text = f"LDS {lds:.2f}" if np.isfinite(lds) else "LDS undefined"
         text += f" [{low:.2f}, {high:.2f}]" if np.isfinite(low) and np.isfinite(high) else ""
-        axes.set_title(f"{plain(spell_method(name))}: {text.replace('-', '−')}")
+        axes.set_title(f"{plain(spell_method(name, method.get('is_centred')))}: {text.replace('-', '−')}")
         axes.xaxis.set_major_locator(MaxNLocator(5, steps=[1, 2, 2.5, 5, 10]))
         if name == "random":  # its scores are numbers without a meaning
             axes.set(xticks=[], xlabel="random scores")
@@ -92,7 +92,8 @@ def draw_sweep(sweep: Sweep, width: float = 6.8, names: Names = None) -> Figure:
     curves = []
     looks = style_methods([_drop_selection(name) for name in sweep["methods"]])
     for (name, method), look in zip(sweep["methods"].items(), looks, strict=True):
-        label = spell_method(name) if name == _drop_selection(name) else name_swept_method(name, sweep)
+        is_plain = name == _drop_selection(name)
+        label = spell_method(name, sweep.get("is_centred")) if is_plain else name_swept_method(name, sweep)
         curves.append(ShareCurve(label, sweep["ratios"], method["mean_R"], method["deviation_R"], look))
     unpruned = {"all samples": sweep["stage1"], EQUAL_STEPS: sweep.get("equal_steps")}
     levels = [Level(name, result["mean"], result["deviation"]) for name, result in unpruned.items() if result]

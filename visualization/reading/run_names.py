@@ -152,7 +152,8 @@ def _spell_pruning(row: Row) -> str:
     method = row.config.get("pruning")
     if method is None:
         return "none"
-    return name_pruning({"algorithm": str(method), "selection": row.config.get("selection")})
+    selection = row.config.get("selection")
+    return name_pruning({"algorithm": str(method), "selection": selection, "is_centred": row.is_centred})
 
 
 def _spell_value(name: str, value: object) -> str:

@@ -118,7 +118,8 @@ def belief(run: Records, drawn: Sequence[Picture]) -> list[Any]:
     rows = []
     for name, method in run.audit["methods"].items():
         low, high = method["interval"] or (np.nan, np.nan)
-        rows.append([spell_method(name), number(method["lds"], ".3f"), number(low, ".3f"), number(high, ".3f")])
+        title = spell_method(name, method.get("is_centred"))
+        rows.append([title, number(method["lds"], ".3f"), number(low, ".3f"), number(high, ".3f")])
     notes = []
     if (ceiling := run.audit.get("ceiling")) is not None:
         rows.append(["ceiling", number(ceiling, ".3f"), "", ""])

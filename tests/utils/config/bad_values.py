@@ -80,6 +80,7 @@ BAD: dict[str, tuple[str, ...]] = {
 BAD_PRUNING: dict[str, tuple[str, ...]] = {
     "stage": ("0", "3", "-1", "one", "1.5"),
     "pruning_algorithm": (*NAME, "cascad"),
+    "score_formula": (*NAME, "centered_"),
     "check_with": ("mlp", "dinov2", "torchvision:resnet18"),
     "train_ratio": SHARE,
     "choose_ratio": ("0", "1", "-0.5", "x", "nan", "0.9 2", ""),
