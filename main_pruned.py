@@ -17,38 +17,33 @@ finished run of main.py with the same flags.
 from __future__ import annotations
 
 from decentralized.commands import begin_command
-from decentralized.utils.process.command import command, explain_interrupt, leave, use_one_thread
+from decentralized.utils.process.command import command, leave, use_one_thread
 
 if __name__ == "__main__":
     begin_command("prune")  # answers --help and a mistyped flag, before the imports below load PyTorch
 else:
     use_one_thread()
 
-from functools import partial
 from typing import Any
 
-from decentralized.check_labels import clean_labels
 from decentralized.former_names import forward_names
+from decentralized.pruning.correcting import clean_labels
 from decentralized.pruning.inspections import check_command, inspect_stage1
 from decentralized.pruning.kept_samples import select_kept_samples
-from decentralized.pruning.publishing import publish_run, summarize
+from decentralized.pruning.publishing import publish_run
 from decentralized.pruning.ratio_choice import choose_ratio
 from decentralized.pruning.retraining import train_and_compare
-from decentralized.pruning.scoring_only import configure_command, join_scores, print_stage1, score_seed
-from decentralized.pruning.small_share import needs_small_share, prune_to_small_share
+from decentralized.pruning.scoring_only import print_stage1
+from decentralized.pruning.seed_loop import run_seeds
+from decentralized.pruning.small_share import prune_to_small_share
 from decentralized.pruning.stage2.stage2_record import Origin, Stage2
-from decentralized.pruning.training_plan import describe_plan
 from decentralized.training.grid import has_several_values
-from decentralized.training.runner import each_seed
 from decentralized.training.scoring.audit import print_flipped_labels
 from decentralized.training.scoring.reliability import introduce_pruning
 from decentralized.training.scoring.score_cache import load_pruning_scores
 from decentralized.training.scoring.stage1 import open_stage1, run_stage1
-from decentralized.training.storage.resolve import find_pruning_folder, resolve_command
-from decentralized.training.storage.run_folder import describe_progress, lock_run_folder
 from decentralized.utils.config.parser import make_parser, read_flags
 from decentralized.utils.config.pruning_flags import PruningCommand, PruningConfig
-from decentralized.utils.process.pending_results import run_each
 from decentralized.utils.stored.stopwatch import time_command
 
 
@@ -60,19 +55,7 @@ def main(argv: list[str]) -> int:
 
         with time_command(None, is_quiet="--quiet" in argv):
             return run_experiment(make_parser(PruningCommand, __doc__).spell_flags(argv))
-    user_flags = read_flags(PruningCommand, argv, __doc__)
-    requested, methods = configure_command(user_flags)
-    config = resolve_command(requested, user_flags)
-    folder = find_pruning_folder(config)
-    has_small_share = needs_small_share(config, user_flags)
-    prune_seed = partial(run, has_small_share=has_small_share)
-    stopwatch = time_command(folder, describe_plan(config, has_small_share), config.quiet)
-    with stopwatch, lock_run_folder(folder), explain_interrupt(lambda: describe_progress(folder)):
-        results = run_each(partial(score_seed, methods=methods) if methods else prune_seed, each_seed(config))
-        if len(results) > 1:
-            if methods or (config.stage == 2 and (config.prunes_by or config.sweep)):
-                join_scores(folder, config)
-            summarize(folder, results, config.plots)
+    run_seeds(read_flags(PruningCommand, argv, __doc__), run)
     return 0
 
 

@@ -22,38 +22,29 @@ else:
 
 import argparse
 from pathlib import Path
-from typing import Any
 
-from decentralized.data.tables.table_files import one_line
 from decentralized.flag_check import read_label_flags
-from decentralized.pruning.cleaned_run import count_suspects, retrain_cleaned
-from decentralized.pruning.publishing import describe_loss_curves, describe_new_model, publish_report
+from decentralized.former_names import forward_names
+from decentralized.pruning.cleaned_run import count_suspects
+from decentralized.pruning.correcting import publish_check
+from decentralized.pruning.publishing import publish_report
 from decentralized.pruning.removal_reasons import publish_checked_data
-from decentralized.training.core.data_split import load_data
-from decentralized.training.labels.earlier_corrections import tabulate_for_review
-from decentralized.training.labels.label_check import check_task
-from decentralized.training.labels.label_listing import describe_counts, format_cell
-from decentralized.training.labels.label_results import write_results
 from decentralized.training.labels.record_store import load_record
 from decentralized.training.labels.refit.checked_judgement import can_refit
-from decentralized.training.labels.sample_record import SampleRecord
 from decentralized.training.scoring.stage1 import open_finished_run
 from decentralized.training.storage.resolve import find_pruning_folder
 from decentralized.training.storage.run_folder import lock_run_folder
-from decentralized.training.train_alone import train_baselines
 from decentralized.utils.config.parser import make_config
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.progress import say
 from decentralized.utils.process.shell_words import quote_word
-from decentralized.utils.stored import sentences
 from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.sentences import DRAWING, align_columns
+from decentralized.utils.stored.sentences import DRAWING
 from decentralized.utils.stored.stage_folders import seeds_or_stage
 from decentralized.utils.user_code import allow_all, is_own
 
 PASSED_ON = ("dataset_path", "check_with", "checked_labels", "device")  # flags that main_pruned.py has too
-LONGEST_CELL = 48  # letters in the terminal
 
 
 @command
@@ -98,66 +89,7 @@ def check_stage(stage: Path, asked: argparse.Namespace) -> None:
             print(f"to train again without them: python main_pruned.py {flags} --wrong_labels drop (or relabel)")
 
 
-def clean_labels(config: PruningConfig, action: str) -> dict[str, Any]:
-    """Do what ``main_pruned.py --wrong_labels`` asks for with one seed. Return the comparison under its name."""
-    check_task(load_data(config).task)
-    stage1, results = open_finished_run(config), {}
-    if config.compare_alone:
-        train_baselines(config, stage1.summary, [stage1.run_dir])
-    check = load_record(stage1)
-    publish_check(check, config.plots)
-    is_needed = RunFolder(stage1.folder).is_seed  # a comparison over seeds needs every seed
-    if count_suspects(check) or is_needed or (action == "relabel" and can_refit(stage1.job)):
-        results["comparison"] = retrain_cleaned(stage1, check, action)
-        print(sentences.describe_comparison(results["comparison"]))
-        print(describe_new_model(stage1, results["comparison"]))
-    else:
-        print("no training label is called wrong, so there is nothing to train again")
-        print(f"model: {stage1.run_dir}")
-    for line in publish_checked_data(stage1, check):
-        print(line)
-    if config.plots:
-        from decentralized.visualization.plots.figures import plot_folder, update_plots
-
-        if not config.quiet:
-            say(sentences.DRAWING)
-        update_plots(stage1.run_dir)
-        folder = RunFolder(stage1.folder)
-        name = results["comparison"]["runs"]["stage2"][0].removeprefix("stage2_") if results else action
-        if results:
-            update_plots(folder.locate_stage2(name))
-        plot_folder(folder, stage1.run_dir, [folder.last_comparison_path, folder.locate_comparison(name)])
-        if results:
-            print(describe_loss_curves(stage1.folder, has_plots=True))
-        publish_report(stage1.folder, stage1.run_dir)
-    else:
-        print(f"results: {stage1.folder}{sentences.describe_old_report(stage1.folder)}")
-    return results
-
-
-def publish_check(check: SampleRecord, has_plots: bool, shown: int = 0) -> None:
-    """Write the results of a check, and print the verdict and so many samples."""
-    table = tabulate_for_review(check)
-    record = write_results(check, table, has_plots, has_review=True)
-    print("\n".join(record["lines"]))
-    if check.harm:
-        print("; ".join(describe_counts(check, sorted(check.harm))))
-    if shown:
-        ranked = table.head(min(shown, len(check.ids_m))).drop(columns=["original", "leave_out"], errors="ignore")
-        print(f"\n{format_rows(ranked.to_dict('records'))}\n")
-    print(f"all samples: {RunFolder(check.run.folder).label_table_path}")
-
-
-def format_rows(rows: list[dict[Any, Any]]) -> str:
-    """Return rows of the ranking in columns."""
-    def shorten(value: Any) -> str:
-        text = one_line(format_cell(value, is_short=True))
-        return text if len(text) <= LONGEST_CELL else f"…{text[1 - LONGEST_CELL :]}"
-
-    cells = [list(rows[0])]
-    cells += [list(map(shorten, (row | {"probability": f"{row['probability']:.2g}"}).values())) for row in rows]
-    return align_columns(cells, is_left=True)
-
+forward_names(__name__)
 
 if __name__ == "__main__":
     leave(main())

@@ -4,6 +4,7 @@ The way from the scores to the verdict:
 
     kept_samples.py    choose the samples, by a selection of rules/; selections.py: which one applies
     retraining.py      train a stage 2 and its controls, and compare them; stage2/ has the steps
+    stage2_results.py  write the user's files, for all commands and for Python
     publishing.py      print and draw the result; score_table.py: scores.csv; across_seeds.py: over several seeds
     training_plan.py   the line that announces the trainings
     removal_reasons.py cleaned.csv, with the reason why a sample went
@@ -11,10 +12,10 @@ The way from the scores to the verdict:
 Those that ask for a stage 2, beside the pruning script:
 
     prune.py           a program's pruning, and a sweep of methods and shares
-    cleaned_run.py     --wrong_labels; refitted_models.py: its models with checked labels
+    cleaned_run.py     --wrong_labels; correcting.py: its command; refitted_models.py: its models with checked labels
     small_share.py     the further share that the script shows on the digits
     experiment/        several settings and methods
 
-ratio_choice.py, inspections.py and scoring_only.py are further jobs of the script. legacy.py serves older formats, and
-former_functions.py and former_results.py released programs.
+seed_loop.py, ratio_choice.py, inspections.py and scoring_only.py are further jobs of the script. legacy.py serves older
+formats, and former_functions.py and former_results.py released programs.
 """

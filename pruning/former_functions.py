@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 import numpy as np
 from torch import Tensor
@@ -14,11 +14,13 @@ from decentralized.attribution.harm import Harm
 from decentralized.data.tasks.task import Task
 from decentralized.pruning.cleaned_run import suggest_labels
 from decentralized.pruning.kept_samples import describe_unsound
-from decentralized.pruning.retraining import train_for_equal_steps, train_random_control
+from decentralized.pruning.retraining import train_control
 from decentralized.pruning.rules.stored_harm import examine_run
 from decentralized.pruning.selections import find_missing_need
+from decentralized.pruning.stage2 import stage2_plan
+from decentralized.pruning.stage2.legacy import is_control_reweighted
 from decentralized.pruning.stage2.stage2_record import Origin, Stage2, describe_cleaning
-from decentralized.pruning.stage2.stage2_run import Plan, Trained, plan_training, train_planned
+from decentralized.pruning.stage2.stage2_run import Trained, train_by_plan
 from decentralized.training.core.new_labels import format_new_labels
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.grid import take_flags
@@ -63,6 +65,41 @@ def check_triage(config: PruningConfig, task: Task) -> None:
 def find_obstacle(job: Job) -> str | None:
     """Return what ``--selection influence`` needs and this run lacks, or None."""
     return find_missing_need("influence", job)
+
+
+class Plan(NamedTuple):
+    """Hold the folder of a stage 2, the entry ``pruning`` of its config.json, and its files by their flags."""
+
+    run_dir: Path
+    pruning: dict[str, Any]
+    files: Mapping[str, str | bytes]
+
+
+def plan_training(stage1: Stage1 | FinishedRun, stage2: Stage2) -> Plan:
+    plan = stage2_plan.resolve_plan(stage1, stage2)
+    return Plan(plan.run_dir, plan.record, plan.files)
+
+
+def _complete(stage1: Stage1 | FinishedRun, plan: Plan) -> stage2_plan.TrainingPlan:
+    return stage2_plan.complete_plan(stage1, Stage2(Origin("", 1.0)), *plan)
+
+
+def train_planned(stage1: Stage1 | FinishedRun, plan: Plan, reuse: bool) -> Trained:
+    return train_by_plan(stage1, _complete(stage1, plan), reuse)
+
+
+def is_needless(stage1: Stage1 | FinishedRun, plan: Plan) -> bool:
+    return _complete(stage1, plan).is_needless
+
+
+def train_random_control(stage1: Stage1 | FinishedRun, stage2: Stage2) -> Trained | None:
+    data = stage2_plan.draw_random_control(stage1, stage2) if stage1.config.control else None
+    return train_control(stage1, stage2_plan.resolve_plan(stage1, data)) if data else None
+
+
+def train_for_equal_steps(stage1: Stage1 | FinishedRun) -> Trained | None:
+    plan = _complete(stage1, Plan(stage1.folder, {"is_reweighted": is_control_reweighted(stage1)}, {}))
+    return train_control(stage1, stage2_plan.derive_full_control(stage1, plan))
 
 
 def plan_stage2(stage1: Stage1, method: str, ratio: Share, ids: Tensor) -> Plan:

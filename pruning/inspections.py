@@ -7,7 +7,7 @@ from typing import Any
 from decentralized.pruning import prune
 from decentralized.pruning.stage2.folders import check_stage2
 from decentralized.training.scoring import audit, edges, explain, reliability
-from decentralized.training.scoring.stage1 import Stage1
+from decentralized.training.scoring.stage1 import FinishedRun, Stage1
 from decentralized.training.train_alone import train_baselines
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.stored import sentences
@@ -61,6 +61,6 @@ def inspect_stage1(stage1: Stage1) -> dict[str, Any]:
     return results
 
 
-def has_advice(stage1: Stage1) -> bool:
+def has_advice(stage1: Stage1 | FinishedRun) -> bool:
     """Return whether the results of a run come with advice. Several seeds get it once, in their summary."""
     return bool(stage1.config.stage1_dir) or not RunFolder(stage1.folder).is_seed

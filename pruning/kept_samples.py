@@ -10,7 +10,6 @@ Legend: n samples of the data set.
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Sequence
 
 import numpy as np
 import torch
@@ -22,8 +21,9 @@ from decentralized.pruning.rules.request import Request
 from decentralized.pruning.rules.stored_harm import load_harm
 from decentralized.pruning.rules.ties import describe_ties
 from decentralized.pruning.rules.triage import keep_sound, store_marks
-from decentralized.pruning.stage2.stage2_record import count_steps_and_folds, find_controlled_method
-from decentralized.pruning.stage2.stage2_run import configure_stage2
+from decentralized.pruning.stage2.legacy import match_counts
+from decentralized.pruning.stage2.stage2_course import configure_stage2
+from decentralized.pruning.stage2.stage2_record import Origin, Stage2, count_steps_and_folds, find_controlled_method
 from decentralized.training.labels.label_listing import describe_counts, list_caveats
 from decentralized.training.labels.pruning_doubts import suspect_labels
 from decentralized.training.labels.record_store import load_record
@@ -35,6 +35,11 @@ from decentralized.utils.registry import AUTO, Share, get_selection_entry, impor
 from decentralized.utils.stored.sentences import format_share
 from decentralized.utils.stored.stopwatch import CHOOSING, count_time
 from decentralized.utils.wording import count_noun
+
+
+def select_stage2(stage1: Stage1, method: str, share: Share) -> Stage2:
+    """Return the stage 2 on the samples that a method keeps."""
+    return Stage2(Origin(method, share), select_kept_samples(stage1, method, share))
 
 
 @count_time(CHOOSING)
@@ -111,15 +116,6 @@ def keep_as_many(stage1: Stage1, random_n: Tensor) -> Tensor:
     sound_ids = keep_sound(stage1, method, scores_n)
     random_n = random_n.where(stage1.job.sample_weights_n > 0, torch.inf)  # both keep the samples without weight
     return match_counts(stage1.job.shards, sound_ids, random_n)
-
-
-def match_counts(shards: Sequence[Tensor], kept_ids: Tensor, random_n: Tensor) -> Tensor:
-    """Return as many ids of each shard as ``kept_ids`` has of it: those with the highest random numbers."""
-    drawn = []
-    for shard in shards:
-        count = int(torch.isin(shard, kept_ids).sum())
-        drawn.append(shard[random_n[shard].argsort(descending=True, stable=True)[:count]])
-    return torch.cat(drawn).sort().values
 
 
 def list_unsound(stage1: Stage1, method: str, selection: str, scores_n: Tensor) -> tuple[np.ndarray, np.ndarray]:

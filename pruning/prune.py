@@ -14,15 +14,17 @@ import torch
 
 from decentralized.attribution.dice import score_centred_pairs, score_worker_pairs
 from decentralized.former_names import forward_names
+from decentralized.pruning.kept_samples import select_stage2
 from decentralized.pruning.ratio_choice import count_choosing_folds
-from decentralized.pruning.removal_reasons import publish_pruned_data
-from decentralized.pruning.retraining import select_stage2, train_again, train_and_compare, train_for_equal_steps
+from decentralized.pruning.retraining import train_again, train_and_compare, train_control
 from decentralized.pruning.rules.request import select_best
 from decentralized.pruning.rules.stored_harm import explain_missing_harm
 from decentralized.pruning.score_table import write_score_table
+from decentralized.pruning.stage2.stage2_plan import derive_full_control, resolve_plan
 from decentralized.pruning.stage2.stage2_record import describe_check_failure, describe_selection
-from decentralized.pruning.stage2.stage2_run import Trained
+from decentralized.pruning.stage2.stage2_run import Trained, train_by_plan
 from decentralized.pruning.stage2.stage_comparison import describe_judging, describe_training_change
+from decentralized.pruning.stage2_results import publish_stage2
 from decentralized.training.core.validation_set import advise_more_validation
 from decentralized.training.scoring.own_methods import describe_formula
 from decentralized.training.scoring.reliability import doubt_scores
@@ -45,8 +47,7 @@ def prune(
     is also written. ``reuse``: take a finished stage 2 with the same settings, even without ``--resume``. ``shares``:
     how the ratio was chosen, for the record."""
     comparison = train_and_compare(stage1, select_stage2(stage1, method, ratio), reuse, tried_shares=shares)
-    write_score_table(stage1)
-    publish_pruned_data(stage1)
+    publish_stage2(stage1, comparison)
     return comparison
 
 
@@ -57,11 +58,14 @@ def sweep(stage1: Stage1) -> dict[str, Any]:
     runs = [(method, ratio) for method in config.methods for ratio in config.sweep]
     key = f"test_{stage1.job.dataset.task.metric.name}"
     values: dict[str, list[float]] = {method: [] for method in config.methods}
-    equal_steps = train_for_equal_steps(stage1)
+    plans = []
     for i, (method, ratio) in enumerate(runs):
         with within(f"run {i + 1} of {len(runs)}, {stage1.label(method)}, {ratio:.4g} kept"):
-            summary, _ = train_again(stage1, select_stage2(stage1, method, ratio))
+            plans.append(resolve_plan(stage1, select_stage2(stage1, method, ratio)))
+            summary, _ = train_by_plan(stage1, plans[-1], reuse=True)
         values[method].append(summary[key])
+    smallest = min(plans, key=lambda plan: plan.record["ratio"])
+    equal_steps = train_control(stage1, derive_full_control(stage1, smallest))
     record = {
         "ratios": list(config.sweep),
         "methods": {stage1.label(method): {key: values[method], f"{key}_std": None} for method in config.methods},

@@ -10,10 +10,10 @@ from decentralized.data.checked.checked_reading import OF_USERS
 from decentralized.pruning.across_seeds import SUMMARIES, summarize_comparisons
 from decentralized.pruning.inspections import has_advice
 from decentralized.pruning.prune import write_node_view
-from decentralized.pruning.removal_reasons import publish_pruned_data
-from decentralized.pruning.score_table import write_score_table
 from decentralized.pruning.stage2.folders import comparison_name
 from decentralized.pruning.stage2.stage_comparison import locate_compared
+from decentralized.pruning.stage2_results import publish_stage2
+from decentralized.training.labels.sample_record import SampleRecord
 from decentralized.training.scoring.method_limits import is_deep
 from decentralized.training.scoring.stage1 import FinishedRun, Stage1, sheet_of
 from decentralized.utils.process.shell_words import quote_word
@@ -28,33 +28,33 @@ from decentralized.utils.stored.sentences import (
 )
 
 
-def publish_run(stage1: Stage1, results: dict[str, Any]) -> None:
-    """Write the table of scores, print the comparison, and draw the figures and the report of one seed."""
+def publish_run(stage1: Stage1 | FinishedRun, results: dict[str, Any], check: SampleRecord | None = None) -> None:
+    """Write the user's files, print the comparison, and draw the figures and the report of one seed.
+    ``check``: the label check of a correction."""
     config, method = stage1.config, stage1.config.prunes_by
-    if method:
-        write_score_table(stage1)
-        if method != "noprune":
-            write_node_view(stage1, method)
+    comparison = results.get("comparison")
+    if isinstance(stage1, Stage1) and method and method != "noprune":
+        write_node_view(stage1, method)
     if config.plots and "small_share" not in results:  # two shares fill the screen already
         announce_drawing(config.quiet)
-    run_dir = None
-    if comparison := results.get("comparison"):
+    if comparison:
         print(describe_comparison(comparison, has_advice(stage1), results.get("small_share")))
         print_doubt(stage1, comparison)
         for record in filter(None, (comparison, results.get("small_share"))):
             print(describe_new_model(stage1, record))
-        run_dir = locate_compared(stage1.folder, comparison)
-        data_lines = publish_pruned_data(stage1)
-        if data_lines and has_advice(stage1) and config.dataset_name in OF_USERS:
-            print("\n".join(data_lines))
+    data_lines = publish_stage2(stage1, comparison, check) if comparison or check else []
+    if data_lines and (check or (has_advice(stage1) and config.dataset_name in OF_USERS)):
+        print("\n".join(data_lines))
     if config.plots:
-        draw(stage1, results, method, run_dir)
+        draw(stage1, results, method, locate_compared(stage1.folder, comparison) if comparison else None)
         if has_advice(stage1):
             print_figures(stage1.folder, results)
+        if check and comparison:
+            print(describe_loss_curves(stage1.folder, has_plots=True))
     publish_results(stage1)
 
 
-def print_doubt(stage1: Stage1, comparison: dict[str, Any]) -> None:
+def print_doubt(stage1: Stage1 | FinishedRun, comparison: dict[str, Any]) -> None:
     """Name kfac where it suits the network better than the method of a pruning. The report has the reasons."""
     limits = None if comparison["algorithm"] in UNSCORED else load_method(str(stage1.config.prunes_by)).limits
     if limits and limits.is_influence and limits.needs_smooth_training and has_advice(stage1) and is_deep(stage1.job):
@@ -66,7 +66,7 @@ def describe_new_model(stage1: Stage1 | FinishedRun, comparison: dict[str, Any])
     return f"model: {stage1.run_dir if is_unchanged(comparison) else locate_new_model(stage1.folder, comparison)}"
 
 
-def publish_results(stage1: Stage1) -> None:
+def publish_results(stage1: Stage1 | FinishedRun) -> None:
     """Write the report, and print where the scores and the figures are."""
     config = stage1.config
     if has_advice(stage1) and (config.prunes_by or config.sweep):
@@ -107,7 +107,7 @@ def summarize(folder: Path, results: list[dict[str, Any]], plots: bool) -> None:
         print(f"results: {folder}{describe_old_report(folder)}")
 
 
-def draw(stage1: Stage1, results: dict[str, Any], method: str | None, run_dir: Path | None) -> None:
+def draw(stage1: Stage1 | FinishedRun, results: dict[str, Any], method: str | None, run_dir: Path | None) -> None:
     """Draw the figures of what a command recorded, unless they are up to date. ``run_dir``: its stage 2."""
     from decentralized.visualization.plots.figures import plot_folder, update_plots
 
@@ -122,7 +122,7 @@ def draw(stage1: Stage1, results: dict[str, Any], method: str | None, run_dir: P
         if RunFolder(run_dir).has_run:  # auto trains none where nothing goes
             update_plots(run_dir)
         written.append(folder.path / f"{comparison_name(run_dir)}.json")
-    if run_dir is not None and method is not None and method != "noprune":
+    if isinstance(stage1, Stage1) and run_dir is not None and method is not None and method != "noprune":
         written.append(_draw_extreme_samples(stage1, method))
         written.append(folder.locate_node_view(stage1.label(method)))
     plot_folder(folder.path, stage1.run_dir, written)

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 from decentralized.pruning.stage2.folders import SMALL_SHARE
+from decentralized.pruning.stage2.stage2_plan import has_full_control, has_random_control
+from decentralized.pruning.stage2.stage2_record import Origin
 from decentralized.training.storage.resolve import find_pruning_folder
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.registry import AUTO, Share, get_selection_entry
 from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.sentences import EQUAL_STEPS, UNSCORED, describe_trainings, format_share
+from decentralized.utils.stored.sentences import EQUAL_STEPS, describe_trainings, format_share
 from decentralized.utils.wording import count_noun
 
 
@@ -44,15 +46,15 @@ def list_second_stages(config: PruningConfig, has_small_share: bool) -> list[str
     if config.wrong_labels == "relabel":
         trainings.append("stage 2 on the corrected labels")
     elif config.wrong_labels:
-        trainings.append(add_control("stage 2 without the wrong labels", config.control))
+        has_control = has_random_control(config, Origin(config.wrong_labels, AUTO))
+        trainings.append(add_control("stage 2 without the wrong labels", has_control))
     elif config.prunes_by:
         if config.chooses or config.prune_steps > 1 or get_selection_entry(config.selection).count_trainings:
             trainings.append("those that choose the samples")
         trainings.append(describe_stage2(config, config.train_ratio))
         if has_small_share:
             trainings.append(describe_stage2(config, SMALL_SHARE))
-    has_own_length = config.stage2_epochs or config.is_continued
-    if config.control and has_own_length and (config.prunes_by != "noprune" or config.sweep):
+    if has_full_control(config) and (config.prunes_by != "noprune" or config.sweep):
         trainings.append(EQUAL_STEPS)
     return trainings
 
@@ -65,7 +67,7 @@ def describe_stage2(config: PruningConfig, share: Share) -> str:
         return "stage 2 on all samples"
     else:
         kept = "what does not harm" if share == AUTO else format_share(share)
-    return add_control(f"stage 2 on {kept}", config.control and config.prunes_by not in UNSCORED)
+    return add_control(f"stage 2 on {kept}", has_random_control(config, Origin(str(config.prunes_by), share)))
 
 
 def add_control(training: str, has_control: bool) -> str:

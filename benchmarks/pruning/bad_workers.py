@@ -16,8 +16,9 @@ from decentralized.benchmarks.common import cell
 from decentralized.benchmarks.harness import FurtherOptions, Report, benchmark
 from decentralized.benchmarks.tables import Table
 from decentralized.pruning.prune import run_stage2
+from decentralized.pruning.stage2.stage2_plan import resolve_plan
 from decentralized.pruning.stage2.stage2_record import Origin, Stage2
-from decentralized.pruning.stage2.stage2_run import plan_training, train_planned
+from decentralized.pruning.stage2.stage2_run import train_by_plan
 from decentralized.training.runner import each_seed
 from decentralized.training.scoring.stage1 import Stage1, open_stage1
 from decentralized.utils.config.pruning_flags import PruningConfig
@@ -47,8 +48,9 @@ def measure_choices(stage1: Stage1) -> dict[str, float]:
         config = dataclasses.replace(stage1.config, prune_scope=scope, selection=selection)
         variant = dataclasses.replace(stage1, config=config)
         summaries[f"{scope}, {selection}"], _ = run_stage2(variant, "if", share)
-    plan = plan_training(variant, Stage2(Origin("if", share), sound_ids))
-    summaries[EXACT], _ = train_planned(variant, plan._replace(run_dir=stage1.folder / "stage2_exact"), reuse=False)
+    plan = resolve_plan(variant, Stage2(Origin("if", share), sound_ids))
+    plan = dataclasses.replace(plan, run_dir=stage1.folder / "stage2_exact")
+    summaries[EXACT], _ = train_by_plan(variant, plan, reuse=False)
     return {name: summary["test_accuracy"] for name, summary in summaries.items()}
 
 

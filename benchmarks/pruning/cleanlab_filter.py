@@ -8,6 +8,7 @@ and removes as many samples as it finds wrong. Further flags are those of main_p
 
 from __future__ import annotations
 
+import dataclasses
 import importlib
 import importlib.util
 from pathlib import Path
@@ -20,8 +21,9 @@ from decentralized.benchmarks.pruning.people_labels import has_wrong_label
 from decentralized.benchmarks.tables import Table
 from decentralized.pruning.kept_samples import select_kept_samples
 from decentralized.pruning.prune import run_stage2
+from decentralized.pruning.stage2.stage2_plan import resolve_plan
 from decentralized.pruning.stage2.stage2_record import Origin, Stage2
-from decentralized.pruning.stage2.stage2_run import plan_training, train_planned
+from decentralized.pruning.stage2.stage2_run import train_by_plan
 from decentralized.training.scoring.stage1 import Stage1, open_stage1
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.errors import UsageError
@@ -54,8 +56,9 @@ def main(options: FurtherOptions) -> Report:
         summary, _ = run_stage2(stage1, method, SHARE, reuse=True)
         yield format_row(method, select_kept_samples(stage1, method, SHARE), summary)
     ids = load_tensor(stage1.folder / "influence" / "cleanlab.safetensors", "ids", lambda: filter_samples(stage1))
-    plan = plan_training(stage1, Stage2(Origin("if", len(ids) / len(stage1.job.train_ids)), ids))
-    summary, _ = train_planned(stage1, plan._replace(run_dir=stage1.folder / "stage2_cleanlab"), reuse=True)
+    plan = resolve_plan(stage1, Stage2(Origin("if", len(ids) / len(stage1.job.train_ids)), ids))
+    plan = dataclasses.replace(plan, run_dir=stage1.folder / "stage2_cleanlab")
+    summary, _ = train_by_plan(stage1, plan, reuse=True)
     yield format_row("cleanlab", ids, summary)
 
 

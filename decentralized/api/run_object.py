@@ -38,6 +38,7 @@ from decentralized.pruning.cleaned_run import retrain_cleaned
 from decentralized.pruning.prune import check_ratios, prune
 from decentralized.pruning.removal_reasons import publish_checked_data
 from decentralized.pruning.selections import announce_selections
+from decentralized.pruning.stage2_results import publish_stage2
 from decentralized.training.core.frozen_features import take_raw_features
 from decentralized.training.export import export_model
 from decentralized.training.labels.earlier_corrections import list_corrections, tabulate_for_review
@@ -330,7 +331,7 @@ class Run:
             for caveat in list_caveats(check):
                 say(caveat)
             record = retrain_cleaned(stage1, check, action)
-            publish_checked_data(stage1, check)
+            publish_stage2(stage1, record, check)
             return self._open_stage2(stage1.folder, record)
 
     # ---- scores -----------------------------------------------------------------------------------

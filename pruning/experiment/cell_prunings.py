@@ -12,22 +12,17 @@ from typing import Any
 import numpy as np
 import torch
 
-from decentralized.pruning.kept_samples import describe_unsound, list_unsound
+from decentralized.pruning.kept_samples import describe_unsound, list_unsound, select_stage2
 from decentralized.pruning.prune import check_ratios
-from decentralized.pruning.retraining import (
-    Controls,
-    select_stage2,
-    train_again,
-    train_and_compare,
-    train_for_equal_steps,
-)
+from decentralized.pruning.retraining import Controls, train_and_compare, train_control
 from decentralized.pruning.rules.ties import describe_ties
 from decentralized.pruning.score_table import write_score_table
 from decentralized.pruning.selections import is_top_by_default, label_selection
 from decentralized.pruning.stage2.continuation import LENGTH
 from decentralized.pruning.stage2.folders import label_judge, label_share, label_start
+from decentralized.pruning.stage2.stage2_plan import derive_full_control, resolve_plan
 from decentralized.pruning.stage2.stage2_record import Stage2, is_distilled, name_judge
-from decentralized.pruning.stage2.stage2_run import Trained, is_control_reweighted
+from decentralized.pruning.stage2.stage2_run import Trained, train_by_plan
 from decentralized.pruning.stage2.stage_comparison import describe_training_change, measure_difference
 from decentralized.training.core.data_split import load_data
 from decentralized.training.core.prepared_job import Job
@@ -165,22 +160,23 @@ class Prunings:
             check_ratios(variant)
             warn_of_unreliable_scores(variant)
         stages: list[dict[str, Any]] = []
-        by_weighting = {is_control_reweighted(variant): variant for variant in variants}
-        on_all_samples = {key: train_for_equal_steps(variant) for key, variant in by_weighting.items()}
-        if equal_steps := next(iter(on_all_samples.values()), None):
-            stages.append(describe_stage(EQUAL_STEPS, *equal_steps))
+        on_all_samples: dict[Path, Trained | None] = {}
         random_controls: dict[Share, Trained] = {}
         by_random_scores: dict[tuple[Share, str], Path] = {}
         for variant in variants:
             method, ratio = str(variant.config.prunes_by), variant.config.train_ratio
             with within(f"{spell_method(name_with_options(variant.config, method))}, {describe_kept(ratio)}"):
                 stage2 = select_stage2(variant, method, ratio)
+                plan = resolve_plan(variant, stage2)
+                full = derive_full_control(variant, plan)
+                if full and full.run_dir not in on_all_samples:
+                    on_all_samples[full.run_dir] = train_control(variant, full)
                 if method == "random":
-                    random_controls[ratio] = train_again(variant, stage2)
+                    random_controls[ratio] = train_by_plan(variant, plan, reuse=True)
                     stages.append(describe_pruned_stage(variant, *random_controls[ratio]))
                     continue
                 random = match_control(random_controls.get(ratio), stage2)
-                equal_steps = on_all_samples[is_control_reweighted(variant)]
+                equal_steps = on_all_samples[full.run_dir] if full else None
                 record = train_and_compare(variant, stage2, controls=Controls(random, equal_steps))
             run_dir = stage1.run_dir if is_unchanged(record) else stage1.folder / record["runs"]["stage2"][0]
             stage = describe_pruned_stage(variant, record["stage2"], run_dir) | describe_method(variant, record)
@@ -191,6 +187,8 @@ class Prunings:
             if ratio != 1:
                 stage |= describe_choice(variant, method, np.concatenate(read_partition(run_dir)))
             stages.append(stage)
+        if equal_steps := next(iter(on_all_samples.values()), None):
+            stages.insert(0, describe_stage(EQUAL_STEPS, *equal_steps))
         return stages
 
 

@@ -80,6 +80,12 @@ def locate_pruning(
     return name, avoid_other_training(config, locate_usual())
 
 
+def locate_cleaning(stage1: Stage1 | FinishedRun, name: str) -> Path:
+    """Return the folder of a stage 2 of ``--wrong_labels``."""
+    name += label_judge(stage1.config.judge) + label_start(stage1.config)
+    return avoid_other_training(stage1.config, RunFolder(stage1.folder).locate_stage2(name).path)
+
+
 def label_judge(judge: str) -> str:
     """Return what the name of a stage 2 says of its pretrained judge."""
     return f"_by_{judge}" if judge else ""

@@ -158,3 +158,13 @@ def is_distilled(config: PruningConfig, method: str, ratio: Share) -> bool:
 def find_controlled_method(config: PruningConfig) -> str:
     """Return the method whose counts the random control of ``auto`` has. Without another one, that is IF."""
     return "if" if config.prunes_by in (None, *UNSCORED) else str(config.prunes_by)
+
+
+def is_weighted_by_samples(stage1: Stage1 | FinishedRun, pruning: Mapping[str, Any]) -> bool:
+    """Return whether the workers lose different shares, and count by what they keep. So do those of the controls."""
+    if pruning.get("scope") != "global":
+        return pruning.get("is_reweighted", False)
+    if pruning.get("is_auto") or get_selection_entry(pruning.get("selection")).is_by_sound_samples:
+        return True
+    has_triage = stage1.job.execution.rules.has_triage and stage1.job.dataset.task.one_class
+    return has_triage and pruning["ratio"] < 1 and stage1.config.dp_noise is None

@@ -16,9 +16,9 @@ import numpy as np
 
 from decentralized.data.tasks.task import Task
 from decentralized.pruning.rules.stored_harm import explain_missing_harm
-from decentralized.pruning.stage2.continuation import resolve_epochs
 from decentralized.pruning.stage2.folders import comparison_name, find_stage2, label_judge
 from decentralized.pruning.stage2.losing_groups import find_losers, list_missed_classes
+from decentralized.pruning.stage2.stage2_course import resolve_course
 from decentralized.pruning.stage2.stage2_record import (
     count_steps_and_folds,
     describe_check_failure,
@@ -163,10 +163,11 @@ def describe_training_change(stage1: Stage1 | FinishedRun) -> dict[str, Any]:
     """Return the ``epochs`` and the ``models`` of both stages, each only where they differ, for a record."""
     config = stage1.config
     changes: dict[str, Any] = {"is_distilled": True} if config.distill else {}
-    if config.is_continued:
-        changes |= {"is_continued": True, "epochs": [stage1.summary["epochs"], resolve_epochs(stage1)]}
-    elif config.stage2_epochs not in (None, stage1.summary["epochs"]):
-        changes["epochs"] = [stage1.summary["epochs"], config.stage2_epochs]
+    course = resolve_course(stage1)
+    if course.is_continued:
+        changes["is_continued"] = True
+    if course.is_continued or course.epochs not in (None, stage1.summary["epochs"]):
+        changes["epochs"] = [stage1.summary["epochs"], course.epochs]
     elif not config.stage2_epochs and (epochs := config.changes_for_model_b.get("epochs")):
         changes["epochs"] = [config.epochs, epochs]  # also equal ones: with other batches, the rounds differ
     if config.model_B and config.model_B != config.model:

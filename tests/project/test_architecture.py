@@ -49,6 +49,7 @@ LAYER_OF_FILE = {  # files that lie where readers look for them, and count as pa
     "main.py": "decentralized", "main_pruned.py": "decentralized", "utils/args.py": "utils/config",
     "utils/influence.py": "attribution", "visualization/plot_utils.py": "visualization/plots",
     "pruning/selections.py": "training/scoring",  # the released Stage1.selection asks it
+    "pruning/kept_samples.py": "pruning/stage2",
     "pruning/legacy.py": "training/scoring",
     **{f"training/labels/refit/{path.name}": "training/labels" for path in ROOT.glob("training/labels/refit/*.py")},
 }  # fmt: skip

@@ -1,0 +1,34 @@
+"""Resolve the flags of main_pruned.py, and run its experiment with each seed in the locked folder."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from functools import partial
+from typing import Any
+
+from decentralized.pruning.publishing import summarize
+from decentralized.pruning.scoring_only import configure_command, join_scores, score_seed
+from decentralized.pruning.small_share import needs_small_share
+from decentralized.pruning.training_plan import describe_plan
+from decentralized.training.runner import each_seed
+from decentralized.training.storage.resolve import find_pruning_folder, resolve_command
+from decentralized.training.storage.run_folder import describe_progress, lock_run_folder
+from decentralized.utils.process.command import explain_interrupt
+from decentralized.utils.process.pending_results import run_each
+from decentralized.utils.stored.stopwatch import time_command
+
+
+def run_seeds(user_flags: Mapping[str, Any], run: Callable[..., dict[str, Any]]) -> None:
+    """Call ``run`` for each seed, unless the flags ask only for scores. Summarize several seeds."""
+    requested, methods = configure_command(user_flags)
+    config = resolve_command(requested, user_flags)
+    folder = find_pruning_folder(config)
+    has_small_share = needs_small_share(config, user_flags)
+    prune_seed = partial(run, has_small_share=has_small_share)
+    stopwatch = time_command(folder, describe_plan(config, has_small_share), config.quiet)
+    with stopwatch, lock_run_folder(folder), explain_interrupt(lambda: describe_progress(folder)):
+        results = run_each(partial(score_seed, methods=methods) if methods else prune_seed, each_seed(config))
+        if len(results) > 1:
+            if methods or (config.stage == 2 and (config.prunes_by or config.sweep)):
+                join_scores(folder, config)
+            summarize(folder, results, config.plots)
