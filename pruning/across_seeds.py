@@ -16,7 +16,7 @@ from decentralized.pruning.stage2.stage_comparison import locate_compared, write
 from decentralized.training.scoring.audit import Detection
 from decentralized.training.storage.sweep_files import write_sweep
 from decentralized.utils.significance import subtract_seeds
-from decentralized.utils.statistics import mean_interval
+from decentralized.utils.statistics import share_interval
 from decentralized.utils.stored import sentences
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_files import write_json
@@ -196,7 +196,7 @@ def summarize_flipped_labels(_: Path, records: Sequence[Detection]) -> str:
     """Return a table of how many of the lowest-scored samples have flipped labels, with 95 % intervals over seeds."""
     rows = [[f"wrong labels, {len(records)} seeds", "lowest scores", "95 % interval", "all samples"]]
     for method in records[0]:
-        mean, low, high = mean_interval([record[method]["found_as_many"] for record in records])
+        mean, low, high = share_interval([record[method]["found_as_many"] for record in records])
         chance = records[0][method]["chance"]
         rows.append([get_title(method), f"{100 * mean:.0f} %", f"[{100 * low:.0f}, {100 * high:.0f}]",
                      f"{100 * chance:.0f} %"])  # fmt: skip

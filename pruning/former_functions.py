@@ -11,8 +11,10 @@ from torch import Tensor
 
 from decentralized.attribution import harm
 from decentralized.attribution.harm import Harm
+from decentralized.attribution.method import load_method
 from decentralized.data.tasks.task import Task
 from decentralized.pruning.cleaned_run import suggest_labels
+from decentralized.pruning.inspections import has_advice
 from decentralized.pruning.kept_samples import describe_unsound
 from decentralized.pruning.retraining import train_control
 from decentralized.pruning.rules.stored_harm import examine_run
@@ -26,6 +28,7 @@ from decentralized.training.core.prepared_job import Job
 from decentralized.training.grid import take_flags
 from decentralized.training.labels.pruning_doubts import suspect_labels
 from decentralized.training.labels.sample_record import SampleRecord
+from decentralized.training.scoring.method_limits import is_deep
 from decentralized.training.scoring.stage1 import FinishedRun, Stage1
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.errors import UsageError
@@ -33,6 +36,7 @@ from decentralized.utils.process.progress import say
 from decentralized.utils.process.shell_words import join_words
 from decentralized.utils.registry import AUTO, Share
 from decentralized.utils.stored import sentences
+from decentralized.utils.stored.sentences import UNSCORED
 
 LARGE_SHARE = 0.9
 
@@ -141,3 +145,10 @@ def find_harm(influences_mG: np.ndarray, validation_samples: int) -> Harm:
 def measure_influences(stage1: Stage1) -> np.ndarray:
     """Return each sample's influence on each fold of the test of harm."""
     return examine_run(stage1).influences_mG
+
+
+def print_doubt(stage1: Stage1 | FinishedRun, comparison: dict[str, Any]) -> None:
+    """Name kfac where it suits the network better than the method of a pruning. The report has the reasons."""
+    limits = None if comparison["algorithm"] in UNSCORED else load_method(str(stage1.config.prunes_by)).limits
+    if limits and limits.is_influence and limits.needs_smooth_training and has_advice(stage1) and is_deep(stage1.job):
+        print("for deep networks, try --pruning_algorithm kfac")

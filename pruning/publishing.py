@@ -5,8 +5,8 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Any
 
-from decentralized.attribution.method import load_method
 from decentralized.data.checked.checked_reading import OF_USERS
+from decentralized.former_names import forward_names
 from decentralized.pruning.across_seeds import SUMMARIES, summarize_comparisons
 from decentralized.pruning.inspections import has_advice
 from decentralized.pruning.prune import write_node_view
@@ -14,16 +14,18 @@ from decentralized.pruning.stage2.folders import comparison_name
 from decentralized.pruning.stage2.stage_comparison import locate_compared
 from decentralized.pruning.stage2_results import publish_stage2
 from decentralized.training.labels.sample_record import SampleRecord
-from decentralized.training.scoring.method_limits import is_deep
 from decentralized.training.scoring.stage1 import FinishedRun, Stage1, sheet_of
 from decentralized.utils.process.shell_words import quote_word
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.later_model import locate_new_model
+from decentralized.utils.stored.run_result import Metric
 from decentralized.utils.stored.sentences import (
-    UNSCORED,
+    WORSE,
     announce_drawing,
     describe_comparison,
     describe_old_report,
+    describe_relation,
+    format_share,
     is_unchanged,
 )
 
@@ -39,9 +41,11 @@ def publish_run(stage1: Stage1 | FinishedRun, results: dict[str, Any], check: Sa
         announce_drawing(config.quiet)
     if comparison:
         print(describe_comparison(comparison, has_advice(stage1), results.get("small_share")))
-        print_doubt(stage1, comparison)
-        for record in filter(None, (comparison, results.get("small_share"))):
-            print(describe_new_model(stage1, record))
+        print(describe_new_model(stage1, comparison))
+        if setback := describe_setback(stage1, comparison):
+            print(setback)
+        if smaller := results.get("small_share"):
+            print(f"model on {format_share(smaller['ratio'])}: {locate_new_model(stage1.folder, smaller)}")
     data_lines = publish_stage2(stage1, comparison, check) if comparison or check else []
     if data_lines and (check or (has_advice(stage1) and config.dataset_name in OF_USERS)):
         print("\n".join(data_lines))
@@ -54,16 +58,16 @@ def publish_run(stage1: Stage1 | FinishedRun, results: dict[str, Any], check: Sa
     publish_results(stage1)
 
 
-def print_doubt(stage1: Stage1 | FinishedRun, comparison: dict[str, Any]) -> None:
-    """Name kfac where it suits the network better than the method of a pruning. The report has the reasons."""
-    limits = None if comparison["algorithm"] in UNSCORED else load_method(str(stage1.config.prunes_by)).limits
-    if limits and limits.is_influence and limits.needs_smooth_training and has_advice(stage1) and is_deep(stage1.job):
-        print("for deep networks, try --pruning_algorithm kfac")
-
-
 def describe_new_model(stage1: Stage1 | FinishedRun, comparison: dict[str, Any]) -> str:
     """Return the line with the folder that predict, export and dl.open take."""
     return f"model: {stage1.run_dir if is_unchanged(comparison) else locate_new_model(stage1.folder, comparison)}"
+
+
+def describe_setback(stage1: Stage1 | FinishedRun, comparison: dict[str, Any]) -> str:
+    """Return a line if the new model is significantly worse than stage 1."""
+    lead = comparison["refits"]["stage2"]["lead"] if comparison.get("refits") else comparison["over_stage1"]
+    is_worse = lead is not None and describe_relation(lead, Metric.of(stage1.summary)) == WORSE
+    return f"this model is significantly worse than stage 1: {stage1.run_dir}" if is_worse else ""
 
 
 def publish_results(stage1: Stage1 | FinishedRun) -> None:
@@ -163,3 +167,6 @@ def describe_loss_curves(folder: Path, has_plots: bool) -> str:
     if has_plots and picture.is_file():
         return f"loss curves: {picture}"
     return f"loss curves: python -m visualization.plot_utils {quote_word(folder)} --loss"
+
+
+forward_names(__name__)

@@ -216,6 +216,8 @@ def describe_model(job: Job) -> str:
 
 def describe_start(job: Job) -> str:
     """Return where the first weights of the network come from."""
+    if job.config.start_weights:
+        return "weights of an earlier stage"
     if job.config.weights:
         return f"pretrained ({job.config.weights})"
     if job.config.pretrained:

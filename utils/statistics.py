@@ -107,6 +107,12 @@ def paired_interval(
     return mean, max(middle - half, -extreme), min(middle + half, extreme)
 
 
+def share_interval(shares: list[float]) -> tuple[float, float, float]:
+    """Return :func:`mean_interval` of shares, whose ends cannot leave the range from 0 to 1."""
+    mean, low, high = mean_interval(shares)
+    return mean, max(low, 0.0), min(high, 1.0)
+
+
 def mean_interval(values: list[float]) -> tuple[float, float, float]:
     """Return the mean and its 95 % t interval over seeds."""
     array = np.asarray(values, dtype=float)

@@ -21,6 +21,7 @@ from decentralized.utils.stored.folder_reader import RunFolder
 
 LEARNED_SHARE = 0.75  # of the start; the rest is the initial weights
 LENGTH = 0.25  # of stage 1
+FEWEST_STEPS = 60  # fewer do not regain what the start has forgotten
 LONG_SECONDS = 300  # of a stage 2, above which a line names the flag
 
 
@@ -29,6 +30,8 @@ def resolve_epochs(stage1: Stage1 | FinishedRun) -> float | None:
     if stage1.config.stage2_epochs is not None or not stage1.config.is_continued:
         return stage1.config.stage2_epochs
     epochs = LENGTH * stage1.summary["epochs"]
+    if stage1.job.execution.rules.has_shortest_continuation:
+        epochs = min(max(epochs, FEWEST_STEPS / stage1.job.steps_per_epoch), stage1.summary["epochs"])
     return math.floor(round(epochs * 1e6, 3)) / 1e6  # an error of rounding must not add a round
 
 
@@ -69,5 +72,6 @@ def suggest_continuing(stage1: Stage1 | FinishedRun) -> None:
     config, summary = stage1.config, stage1.summary
     if config.is_continued or config.stage2_epochs or config.find_continuation_obstacle():
         return
-    if summary["seconds"] > LONG_SECONDS and load_protocol(config).has_consensus(stage1.job):
+    is_long = summary["seconds"] > LONG_SECONDS and LENGTH * stage1.job.total_steps >= FEWEST_STEPS
+    if is_long and load_protocol(config).has_consensus(stage1.job):
         say_once("this stage 2 takes as long as stage 1: --stage2_from stage1 needs a quarter of the steps")

@@ -25,8 +25,14 @@ class Course(NamedTuple):
 def resolve_course(stage1: Stage1 | FinishedRun) -> Course:
     """Return the course that the flags ask for."""
     epochs = continuation.resolve_epochs(stage1)
-    if epochs is not None and stage1.config.is_continued:
-        return Course(True, epochs, continuation.shrink_schedule(stage1, epochs))
+    if epochs is None:
+        return Course(False, None, {})
+    schedule = continuation.shrink_schedule(stage1, epochs)
+    if stage1.config.is_continued:
+        return Course(True, epochs, schedule)
+    has_other_milestones = stage1.config.scheduler == "multistep" and epochs != stage1.summary["epochs"]
+    if has_other_milestones and stage1.job.execution.rules.has_scaled_milestones:
+        return Course(False, epochs, {"milestones": schedule["milestones"]})
     return Course(False, epochs, {})
 
 

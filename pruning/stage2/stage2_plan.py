@@ -4,7 +4,7 @@ A control has the start, the length, the schedule, the network and the workers' 
 in its folder, its record and its data:
 
 - The random control keeps as many samples, drawn at random. For a given share, the draw has the same --prune_scope.
-  Under auto and --wrong_labels drop, each worker keeps as many as in stage 2.
+  Under auto and --wrong_labels drop, it is from all samples alike: stage 2's counts would reveal the bad workers.
 - The control on all samples keeps all that stage 1 had, with their labels, and learns from no teacher. It is not
   trained if stage 2 has the start and the length of stage 1. Stage 1 then stands in, with its own workers' weights.
 
@@ -20,7 +20,7 @@ from typing import Any, NamedTuple
 
 import torch
 
-from decentralized.pruning.kept_samples import select_stage2
+from decentralized.pruning.kept_samples import draw_as_many, select_stage2
 from decentralized.pruning.legacy import recall_outdated_pruning
 from decentralized.pruning.stage2 import folders, legacy
 from decentralized.pruning.stage2.continuation import describe_start
@@ -116,7 +116,13 @@ def derive_random_control(stage1: Stage1 | FinishedRun, plan: TrainingPlan) -> T
     data = draw_random_control(stage1, plan.data) if has_random_control(stage1.config, plan.data.origin) else None
     if data is None:
         return None
-    return resolve_plan(stage1, data)
+    control = resolve_plan(stage1, data)  # its folder and record are those of --pruning_algorithm random
+    return replace(control, worker_weights=weigh_control(stage1, plan, former=control.worker_weights))
+
+
+def weigh_control(stage1: Stage1 | FinishedRun, plan: TrainingPlan, former: str) -> str:
+    """Return the workers' weights of a control: those of its stage 2, or the ``former`` ones in an older run."""
+    return plan.worker_weights if stage1.job.execution.rules.has_weighted_controls else former
 
 
 def draw_random_control(stage1: Stage1 | FinishedRun, stage2: Stage2) -> Stage2 | None:
@@ -130,8 +136,7 @@ def draw_random_control(stage1: Stage1 | FinishedRun, stage2: Stage2) -> Stage2 
     if len(kept_ids) == len(job.train_ids):
         return None
     random_n = uniform(stage1.config.seed, "control", torch.arange(len(job.dataset.targets_n)))
-    drawn_ids = legacy.match_counts([shard.sort().values for shard in job.shards], kept_ids, random_n)
-    return Stage2(Origin("random", origin.share, f"{origin.cleaning}_random"), drawn_ids)
+    return Stage2(Origin("random", origin.share, f"{origin.cleaning}_random"), draw_as_many(job, kept_ids, random_n))
 
 
 def derive_full_control(stage1: Stage1 | FinishedRun, plan: TrainingPlan) -> TrainingPlan | None:
@@ -140,7 +145,8 @@ def derive_full_control(stage1: Stage1 | FinishedRun, plan: TrainingPlan) -> Tra
     run_dir = folders.locate_equal_steps(stage1) if has_full_control(config) else None
     if run_dir is None:
         return None
-    plan = replace(plan, worker_weights="samples" if legacy.is_control_reweighted(stage1) else config.worker_weights)
+    former = "samples" if legacy.is_control_reweighted(stage1) else config.worker_weights
+    plan = replace(plan, worker_weights=weigh_control(stage1, plan, former))
     record = {"algorithm": "noprune", "ratio": 1.0, "stage1": stage1.final_state, **describe_start(stage1)}
     if plan.worker_weights != config.worker_weights:
         run_dir = run_dir.with_name(f"{run_dir.name}_by_samples")

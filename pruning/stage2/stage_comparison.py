@@ -60,6 +60,8 @@ def compare_stages(
     task = stage1.job.dataset.task
     before = stage1.summary
     difference = _subtract_summaries(task, summary, before)
+    if run_dir != stage1.run_dir and resolve_course(stage1).is_continued:  # its time comes on top of stage 1's
+        difference["seconds"] = summary["seconds"]
     predictions = read_both_predictions(task, stage1.run_dir, run_dir)
     over_stage1 = predictions and measure_lead(task, *reversed(predictions))
     over_random = None if control_dir is None else measure_difference(task, run_dir, control_dir)

@@ -27,7 +27,7 @@ from decentralized.utils.config.defaults import OF_NETWORKS
 from decentralized.utils.config.network_defaults import is_fine_tuning
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.errors import UsageError
-from decentralized.utils.registry import DEEP_METHOD, EXACT_METHOD, NETWORKS, is_of_user
+from decentralized.utils.registry import AUTO, DEEP_METHOD, EXACT_METHOD, NETWORKS, is_of_user
 
 SMOOTH = 0.3  # below it the LDS of cascade was mostly below 0.8, above it mostly above
 KINKS = {"relu", "relu_", "leaky_relu", "leaky_relu_", "hardtanh", "hardtanh_", "max_pool2d_with_indices"}
@@ -55,6 +55,8 @@ def needs_derivative(config: PruningConfig) -> bool:
     if excludes_all_methods(config):
         return True
     limits = [load_method(method).limits for method in list_named_methods(config)]
+    if config.only_prunes and set(list_named_methods(config)) <= {"random"}:
+        return config.train_ratio == AUTO  # which takes its count from IF
     return any(limit.needs_derivative for limit in limits) or not any(limit.is_influence for limit in limits)
 
 

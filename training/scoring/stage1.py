@@ -7,9 +7,11 @@ Legend: n samples of the data set, m training samples.
 
 from __future__ import annotations
 
+import contextlib
 import dataclasses
+import re
 import warnings
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, cast
@@ -212,14 +214,26 @@ def open_finished_run(config: PruningConfig, introduce: Introduce | None = None)
     config, summary = cast(PruningConfig, stored.config), read_result(run_dir)
     if stored.is_signed and not config.ledger:  # which decides on the formula of DICE and Delete
         config = dataclasses.replace(config, ledger=RunFolder(run_dir).read_setup()["config"]["ledger"])
-    job = stored.build_job()
-    check_same_run(run_dir, job)
+    with advise_for_stage1(config):
+        job = stored.build_job()
+        check_same_run(run_dir, job)
     if config.has_added_checks:
         job = trust_held_out_labels(job)
     check_continuation(config, job)
     final = read_final_state(run_dir, job, summary)
     job.decisions.update(final.state.get("decisions", {}))
     return FinishedRun(config, folder, run_dir, job, summary, final, digest_tensors(final.tensors))
+
+
+@contextlib.contextmanager
+def advise_for_stage1(config: PruningConfig) -> Iterator[None]:
+    """Correct the advice of a training's refusal: in a pruning, --overwrite replaces only stage 2."""
+    try:
+        yield
+    except UsageError as error:
+        advice = "--overwrite in the command that trained it" if config.stage1_dir else "--stage 1 --overwrite"
+        error.args = (re.sub("(?<!--stage 1 )--overwrite", advice, str(error)),)
+        raise
 
 
 def read_final_state(run_dir: Path, job: Job, summary: dict[str, Any]) -> checkpoint.Checkpoint:
@@ -236,6 +250,8 @@ def finish_stage1(config: PruningConfig, run_dir: Path, introduce: Introduce | N
     """Return the finished run in ``run_dir``. Train it where there is none; with ``--resume`` also finish it, or train
     it for more epochs."""
     if config.stage1_dir is not None and not RunFolder(run_dir).has_run:
+        if seeds := RunFolder(run_dir).list_seeds():
+            raise UsageError(f"--stage1_dir {run_dir} has a run for each seed: name one, such as {seeds[0].path}.")
         raise UsageError(
             f"--stage1_dir {run_dir}: this folder contains no run. Check its name, or remove the flag to train one."
         )
@@ -255,7 +271,8 @@ def finish_stage1(config: PruningConfig, run_dir: Path, introduce: Introduce | N
         say(f"finishing the model to be scored (stage 1) in {run_dir}")
     else:
         raise UsageError(f"stage 1 in {run_dir} is incomplete: finish it with --resume.")
-    run_stage1(dataclasses.replace(config, overwrite=False), run_dir, introduce)
+    with advise_for_stage1(config):
+        run_stage1(dataclasses.replace(config, overwrite=False), run_dir, introduce)
     stored = read_stage1(config, run_dir)
     assert stored is not None
     return stored
@@ -265,7 +282,8 @@ def read_stage1(config: PruningConfig, run_dir: Path) -> StoredRun | None:
     """Return the run in ``run_dir``, or None where there is none. Whether it is resumed or overwritten is asked later:
     these flags are about stage 2, too."""
     try:
-        stored = read_stored_run(dataclasses.replace(config, resume=True, overwrite=False), run_dir)
+        with advise_for_stage1(config):
+            stored = read_stored_run(dataclasses.replace(config, resume=True, overwrite=False), run_dir)
     except UsageError as error:
         hint = " (Flags that are not given are taken from that run.)" if config.stage1_dir else ""
         raise UsageError(f"{error}{hint}") from error

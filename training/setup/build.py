@@ -185,6 +185,8 @@ def build_on_split(
         samples.soft_targets_n = read_soft_targets(config.soft_labels, samples, torch.cat(shards)).to(device)
     initial_ND = engine.rows(models, samples.dtype)
     if config.start_weights:
+        if config.init == "per_worker":
+            warnings.warn("--init per_worker has no effect: --start_weights gives all workers one start", stacklevel=2)
         initial_ND = read_start_row(config.start_weights, engine.layout, samples.dtype)
     job = Job(
         config=config,

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import argparse
+import copy
 import dataclasses
 import os
 import re
@@ -46,9 +47,10 @@ EPILOG = (
 
 SCRIPTS = ("Config", "PruningConfig", "PruningCommand")  # the configurations of the two scripts
 OVERVIEW = {  # what their --help shows, as far as a script has these flags
-    "the experiment": "pruning_algorithm train_ratio selection stage dataset_name dataset_path download model "
-    "num_workers mode alpha epochs seeds",
+    "the experiment": "pruning_algorithm train_ratio selection stage stage2_from dataset_name dataset_path download "
+    "model num_workers mode alpha epochs seeds",
     "other data and training": "label_column image_size batch_size lr protocol device",
+    "wrong labels": "checked_labels check_with wrong_labels explain",
     "the run's folder": "results_dir run_name stage1_dir resume overwrite plots",
 }
 LONG_LIST = 8  # so many choices are printed only for the first flag that takes them
@@ -99,7 +101,10 @@ class _ShowOverview(argparse.Action):
         for title, names in OVERVIEW.items():
             group = overview.add_argument_group(title)
             for name in filter(fields.get, names.split()):
-                add_flag(group, fields[name], hints[name], is_short=True)
+                field = copy.copy(fields[name])
+                if name in getattr(self.const, "image_defaults", ()):
+                    field.default = f"{self.const.image_defaults[name]}, see above"
+                add_flag(group, field, hints[name], is_short=True)
         overview.print_help()
         parser.exit()
 

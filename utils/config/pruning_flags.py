@@ -377,7 +377,8 @@ class StartFlags:
 
     stage2_from: str = flag(
         "initial", help="where stage 2 and its controls start. 'initial' retrains from the initial weights. 'stage1' "
-        "continues near the model of stage 1 for a quarter of the steps, so the removed samples still act on it",
+        "continues near the model of stage 1 for a quarter of the steps (at least 60), so the removed samples still "
+        "act on it",
         choices=("initial", "stage1"), when=RETRAINS,
     )
 
@@ -554,7 +555,7 @@ class PruningConfig(
         """Refuse the flags that a selection cannot follow."""
         if self.train_ratio == AUTO:
             obstacles = {
-                "--dp_noise, under which workers cannot count by their samples": self.dp_noise is not None,
+                "--dp_noise, under which workers cannot be weighted by their samples": self.dp_noise is not None,
                 f"--selection {self.selection}, which needs a share": self.selection not in (None, AUTO_SELECTION),
                 "--prune_steps, since it tests the samples once": self.prune_steps > 1,
             }
@@ -576,6 +577,8 @@ class PruningConfig(
 class PruningCommand(PruningConfig):
     """The flags as the command line of ``main_pruned.py`` takes them: with a default network for images whose scores
     predict retraining. (Programs that make or parse a :class:`PruningConfig` keep the defaults of ``main.py``.)"""
+
+    image_defaults = IMAGE_DEFAULTS  # for --help
 
     @classmethod
     def choose_defaults(cls, given: Mapping[str, Any]) -> dict[str, Any]:

@@ -111,6 +111,10 @@ class RunFolder:
         """Return the path of the order in which a cover keeps samples, by the digest of its run and scores."""
         return self.influence_path / f"cover-{digest}.safetensors"
 
+    def locate_changes(self, digest: str) -> Path:
+        """Return the path of the rows that a stage 2 has removed or relabelled, by the digest of its record."""
+        return self.influence_path / f"changes-{digest}.json"
+
     def locate_choice(self, digest: str) -> Path:
         """Return the path of the samples that ``--selection influence`` keeps, by the digest of what chose them."""
         return self.influence_path / f"choice-{digest}.safetensors"
@@ -308,6 +312,17 @@ class RunFolder:
     def read_first_epoch(self) -> float:
         """Read the epoch of stage 1 at which this stage continues; 0 if it starts anew."""
         return (self.read_setup()["pruning"] or {}).get("first_epoch") or 0.0
+
+    def read_earlier_costs(self) -> dict[str, float]:
+        """Read what the trainings have cost that this stage continues. A cost is NaN if their folders are gone."""
+        names = ("rounds", "seconds", "virtual_seconds", "bytes")
+        if not self.read_first_epoch():
+            return dict.fromkeys(names, 0.0)
+        run = RunFolder(self.path.resolve()).parent
+        earlier = run if run.has_run else run.stage1
+        summary = _open(earlier.summary_path) if earlier.is_finished else Record(earlier.summary_path, {})
+        costs = {name: summary.get(name, schema.Number) if summary.has(name) else math.nan for name in names}
+        return {name: cost + costs[name] for name, cost in earlier.read_earlier_costs().items()}
 
     def read_evaluations(self) -> list[schema.Evaluation]:
         """Read the curves of the training, an entry for each logged round."""

@@ -347,6 +347,16 @@ class Rules(int):
     has_hub_fine_tuning = Since(16)
     # DICE and Delete centre their gradient, at stored late models; before, they had only the published formulas
     has_centred_scores = Since(16)
+    # a continued stage 2 makes at least 60 steps, if stage 1 has; before, a quarter of its steps, however few
+    has_shortest_continuation = Since(16)
+    # --stage2_epochs alone moves the milestones; before, only beside --stage2_from stage1
+    has_scaled_milestones = Since(16)
+    # the random control of auto and drop is drawn from all samples; before, it copied each worker's count
+    has_uniform_control = Since(16)
+    # every control has the workers' weights of its stage 2; before, that on all samples only if it continued
+    has_weighted_controls = Since(16)
+    # cleaned.csv names what has removed or relabelled a row; before, it lacked these two columns
+    has_reason_columns = Since(16)
 
 
 def record_rules(rules: int) -> dict[str, int]:

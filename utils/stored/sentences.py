@@ -228,7 +228,7 @@ NO_VERDICT = "no verdict, because the model of stage 1 is no better than guessin
 NOTHING_REMOVED = "no sample is measurably harmful or called wrong, so nothing was removed or trained again"
 LOSS = Metric("loss", higher_is_better=False)
 NO_CHECK = "the samples were chosen without the label check"
-REWEIGHTED = "unlike in stage 1, workers count by their samples: --worker_weights samples makes both alike"
+REWEIGHTED = "unlike in stage 1, workers are weighted by their samples: --worker_weights samples makes both alike"
 SMALL_SHARE = 1 / 3  # up to here, grown samples are worth their cost
 
 
@@ -567,9 +567,11 @@ def describe_comparison(
 
 
 def _join_verdicts(record: Mapping[str, Any], smaller: Mapping[str, Any], metric: Metric) -> str:
-    """Return the verdicts on two shares in few words. The report also has the result of the test of harm."""
+    """Return the verdicts on two shares in few words."""
+    if record.get("no_harm"):
+        record, smaller = ({**share, "no_harm": ["no harm was found"]} for share in (record, smaller))
     first, second = (
-        (describe_verdict({**share, "no_harm": ()}, metric, f"keeping {_name_share(share)}") or "").splitlines()
+        (describe_verdict(share, metric, f"keeping {_name_share(share)}") or "").splitlines()
         for share in (record, smaller)
     )
     if first and second:

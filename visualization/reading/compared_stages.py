@@ -15,7 +15,7 @@ from decentralized.utils.files import PathLike
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.sentences import describe_stage2_training, format_share, name_pruning
 from decentralized.utils.stored.stage_folders import first_stage, is_stage, no_run, seeds_of
-from decentralized.visualization.reading.run_names import name_runs
+from decentralized.visualization.reading.run_names import name_rows, read_seeds_row
 from decentralized.visualization.reading.stage_groups import StageGroup, group_named_folders, group_stages
 
 CONTROLS = ("random", "noprune")  # trained beside a pruning, to judge it
@@ -172,7 +172,7 @@ def _read_epochs(group: StageGroup) -> float | None:
 
 
 def _name_by_settings(groups: Sequence[StageGroup]) -> list[str]:
-    return name_runs([group.stages[0] for group in groups])
+    return name_rows([read_seeds_row(group.stages) for group in groups])
 
 
 # ---- several runs -------------------------------------------------------------------------------

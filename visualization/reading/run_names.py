@@ -5,6 +5,7 @@ from __future__ import annotations
 import dataclasses
 import re
 from collections.abc import Sequence
+from pathlib import Path
 from typing import Any
 
 from decentralized.utils.config.pruning_flags import PruningConfig
@@ -68,12 +69,14 @@ def phrase_flags(flags: dict[str, str]) -> str:
 
 
 def _read_rows(folders: Sequence[PathLike]) -> list[Row]:
-    rows = []
-    for folder in folders:
-        stage = RunFolder(seeds_or_stage(folder)[0].resolve())
-        run = stage.parent.parent if stage.parent.is_seed else stage.parent
-        rows.append(read_row(run.path.name, run.path, [stage]))
-    return rows
+    return [read_seeds_row(seeds_or_stage(folder)) for folder in folders]
+
+
+def read_seeds_row(paths: Sequence[Path]) -> Row:
+    """Read what names a stage of several seeds: its settings, and the mean share that it keeps."""
+    stages = [RunFolder(path.resolve()) for path in paths]
+    run = stages[0].parent.parent if stages[0].parent.is_seed else stages[0].parent
+    return read_row(run.path.name, run.path, stages)
 
 
 def name_rows(rows: Sequence[Row]) -> list[str]:

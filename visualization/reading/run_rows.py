@@ -136,11 +136,7 @@ def rows_of(folder: Path, root: Path) -> list[Row]:
     for name, group in group_stages(folder).items():
         stages = list(map(RunFolder, group.stages))
         label = folder.resolve().name if folder in (root, root.parent) else os.path.relpath(folder, root)
-        is_auto = (stages[0].read_setup()["pruning"] or {}).get("is_auto")
         row = read_row(label if stages[0].is_stage1 else f"{label} {name}", folder, stages)
-        if is_auto:
-            shares = [read_settings(stage)[0]["kept"] or 1.0 for stage in stages]
-            row.config["kept"] = round(statistics.mean(shares), 3)
         row.lds = lds if stages[0].is_stage1 else {}
         if group.unfinished:
             row.unfinished, row.progress = len(group.unfinished), group.describe_progress()
@@ -152,17 +148,22 @@ def read_row(label: str, folder: Path, stages: Sequence[RunFolder]) -> Row:
     """Read the row of a stage, with all its seeds."""
     config, options = read_settings(stages[0])
     config["seeds"] = len(stages)
+    pruning = stages[0].read_setup()["pruning"] or {}
+    if pruning.get("is_auto"):
+        config["kept"] = round(statistics.mean(read_settings(stage)[0]["kept"] or 1.0 for stage in stages), 3)
+    earlier_costs = [stage.read_earlier_costs() for stage in stages if stage.is_finished]
     results = [result for stage in stages if (result := stage.read_result())]
     metric = vars(results[0].metric if results else Metric(""))
     values = [float(one.value) for one in results if one.value is not None and one.metric.name == metric["name"]]
 
     def mean(name: str) -> float:
-        known = [float(value) for result in results if not math.isnan(value := getattr(result, name))]
+        totals = [getattr(result, name) + costs[name] for result, costs in zip(results, earlier_costs, strict=True)]
+        known = [total for total in totals if not math.isnan(total)]
         return statistics.mean(known) if known else math.nan
 
     costs = mean("rounds"), mean("bytes"), mean("seconds")
     row = Row(label, folder, config, metric, values, *costs, options=options)
-    row.is_centred = bool((stages[0].read_setup()["pruning"] or {}).get("is_centred"))
+    row.is_centred = bool(pruning.get("is_centred"))
     record = read_json(stages[0].config_path) if stages[0].has_run else {}
     with contextlib.suppress(KeyError, TypeError):  # the record has no digests
         data = record["identity"]["data"]

@@ -7,6 +7,7 @@ where no seed has finished.
 from __future__ import annotations
 
 import glob
+import math
 import statistics
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -41,7 +42,7 @@ class StageGroup:
         return [stage for stage in self.stages if stage not in unfinished] or unfinished
 
     def read_curves(self) -> list[list[Evaluation]]:
-        """Read the evaluations of the stages that make the mean. A continued stage counts on from stage 1's epochs."""
+        """Read the evaluations of the stages that make the mean. A continued stage counts on from stage 1's costs."""
         folders = list(map(RunFolder, self.averaged))
         continued = [folder for folder in folders if folder.read_first_epoch()]
         if not continued:
@@ -50,7 +51,8 @@ class StageGroup:
         moments = [{"epoch": line.get("epoch"), "round": line.get("round")} for line in continued[0].read_evaluations()]
         curves = []
         for folder in folders:
-            lines = folder.read_evaluations()
+            costs = folder.read_earlier_costs()
+            lines = [add_costs(line, costs) for line in folder.read_evaluations()]
             if not folder.read_first_epoch():  # auto has removed nothing, so this seed stays at its last result
                 lines = [line | moment for line in lines[-1:] for moment in moments]
             curves.append([line | {"epoch": first_epoch + (line.get("epoch") or 0)} for line in lines])
@@ -70,6 +72,12 @@ class StageGroup:
         if self.missing:
             text += f", {self.missing} missing"
         return text
+
+
+def add_costs(line: Evaluation, costs: dict[str, float]) -> Evaluation:
+    """Return an evaluation with earlier time and bytes added. It has none where those are unknown."""
+    totals = {name: line[name] + cost for name, cost in costs.items() if line.get(name) is not None}
+    return line | {name: None if math.isnan(total) else total for name, total in totals.items()}
 
 
 def add_progress(text: str, progress: str) -> str:

@@ -12,7 +12,7 @@ import numpy as np
 
 from decentralized.utils.process.shell_words import quote_word
 from decentralized.utils.registry import AUTO
-from decentralized.utils.statistics import mean_interval
+from decentralized.utils.statistics import mean_interval, share_interval
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.owner_results import read_gains
 from decentralized.utils.stored.run_files import read_json
@@ -119,7 +119,7 @@ def _headlines(metric: Measure, values_S: np.ndarray, has_consensus: bool) -> li
         return []
     note = f"{len(known_S)} seeds: {', '.join(metric.text(value) for value in known_S[:5])}"
     if len(known_S) >= FEWEST:
-        _, low, high = mean_interval(known_S.tolist())
+        _, low, high = (share_interval if metric.is_share else mean_interval)(known_S.tolist())
         note = f"mean of {len(known_S)} seeds, 95 % interval {metric.text(low)} to {metric.text(high)}, standard "
         note += f"deviation {metric.text(known_S.std(ddof=1))}"
     whose = "averaged model" if has_consensus else "mean of the workers' own models"

@@ -6,7 +6,7 @@ from collections.abc import Mapping, Sequence
 
 import numpy as np
 
-from decentralized.utils.statistics import mean_interval, measure_detection
+from decentralized.utils.statistics import measure_detection, share_interval
 from decentralized.utils.stored.score_files import read_scores, strip_digest
 from decentralized.visualization.reading.run_records import Records
 from decentralized.visualization.reading.sample_scores import find_scores
@@ -50,7 +50,7 @@ def say_detected_over_seeds(records: Sequence[Found]) -> list[Text]:
     for method in records[0]:
         if method == "random" or not all(method in record for record in records):
             continue
-        mean, low, high = mean_interval([record[method]["found_as_many"] for record in records])
+        mean, low, high = share_interval([record[method]["found_as_many"] for record in records])
         ends = f" [{100 * low:.0f}, {100 * high:.0f}]" if len(records) > 2 else ""  # that of two seeds is too wide
         area = np.mean([record[method]["auroc"] for record in records])
         text = f"{100 * mean:.0f}{ends} % of the lowest-scored samples by {method} have a wrong label, and "
