@@ -7,7 +7,7 @@ The way from the scores to the verdict:
     stage2_results.py  write the user's files, for all commands and for Python
     publishing.py      print and draw the result; score_table.py: scores.csv; across_seeds.py: over several seeds
     training_plan.py   the line that announces the trainings
-    removal_reasons.py cleaned.csv, with the reason why a sample went
+    removal_reasons.py cleaned.csv, with the reason why a sample went; row_changes.py: the reasons of earlier stages
 
 Those that ask for a stage 2, beside the pruning script:
 

@@ -15,9 +15,10 @@ import torch
 
 from decentralized.pruning.removal_reasons import add_last_removals, publish_record
 from decentralized.training.core.prepared_job import Job
-from decentralized.training.labels import given_back, label_check, legacy, pruning_doubts
+from decentralized.training.labels import label_check, legacy, pruning_doubts
 from decentralized.training.labels.checked_run import CheckedRun
 from decentralized.training.labels.record_store import Run, load_record, read_parts, read_record
+from decentralized.training.labels.returned import given_back
 from decentralized.training.labels.sample_record import SampleRecord
 from decentralized.training.scoring.stage1 import Stage1
 from decentralized.utils.stored.tensor_files import write_tensors

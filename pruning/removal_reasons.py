@@ -1,72 +1,76 @@
-"""Say which samples the last pruning of a run has removed and why, and give the user's data back with that."""
+"""Say which samples the last model of a run lacks and why, and give the user's data back with that."""
 
 from __future__ import annotations
 
 import contextlib
 from dataclasses import replace
-
-import numpy as np
+from typing import Any
 
 from decentralized.former_names import forward_names
-from decentralized.pruning.stage2.stage2_record import name_judge
-from decentralized.training.labels.given_back import write_user_files
+from decentralized.pruning.row_changes import inherit_changes, list_changes, read_changes, write_changes
 from decentralized.training.labels.legacy import apply_suggestions
 from decentralized.training.labels.record_store import Run, read_parts, read_record, store_parts
+from decentralized.training.labels.returned.given_back import write_user_files
 from decentralized.training.labels.sample_record import SampleRecord
-from decentralized.training.scoring.own_methods import strip_code
 from decentralized.training.scoring.stage1 import FinishedRun, Stage1
 from decentralized.utils.errors import UsageError
-from decentralized.utils.registry import get_selection_entry
 from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.run_files import read_json, read_partition
-from decentralized.utils.stored.sentences import get_selection, is_unchanged
+from decentralized.utils.stored.run_files import read_json
+from decentralized.utils.stored.sentences import is_unchanged
 
 
 def publish_record(run: Run, record: SampleRecord) -> list[str]:
     """Write cleaned.csv and to_check.csv, and return lines that name them."""
-    with contextlib.suppress(UsageError, KeyError):  # there is no pruning, or its folder is gone
+    record = replace(record, changes=inherit_changes(run))
+    with contextlib.suppress(UsageError, KeyError):  # there is no stage 2, or its folder is gone
         record = add_last_removals(run, record)
-    if earlier_ids := list_earlier_removals(run):
-        record = replace(record, removals={**dict.fromkeys(earlier_ids, "earlier pruning"), **(record.removals or {})})
+    if removals := {i: row.removal_reason for i, row in record.changes.items() if row.removal_reason}:
+        record = replace(record, removals={**(record.removals or {}), **removals})
     if record.removals is not None:
         store_parts(run, {"removals": {"reasons": list(record.removals.items())}})
     return write_user_files(record)
 
 
 def add_last_removals(run: Run, record: SampleRecord) -> SampleRecord:
-    """Return the record with the removals of the last stage 2. A relabelling leaves those of the pruning before it."""
-    folder, ids = RunFolder(run.folder), run.job.train_ids.numpy()
-    comparison = read_json(folder.last_comparison_path)
-    method = comparison["algorithm"]
-    if method in ("noprune", "relabel"):
-        return record
-    if comparison.get("judge", "") != name_judge(run.config, method, comparison["ratio"]) and method != "random":
-        return record  # another check has given the reasons
+    """Return the record with the samples that the last model lacks, for the reasons that applied then."""
+    comparison = read_json(RunFolder(run.folder).last_comparison_path)
+    is_stage1_last = read_parts(run).get("last model", {}).get("is_stage1")
+    if is_stage1_last or comparison["algorithm"] in ("noprune", "relabel"):
+        return replace(record, removals=None if record.removals is None else {})
     if is_unchanged(comparison):
         return replace(record, removals={})
-    removed = np.setdiff1d(ids, np.concatenate(read_partition(folder.path / comparison["runs"]["stage2"][0])))
-    return record.add_removals(removed, strip_code(method), get_selection_entry(get_selection(comparison)))
+    rows = read_changes(run.folder / comparison["runs"]["stage2"][0]) or list_changes(run, record, comparison)
+    removed = {i: row for i, row in rows.items() if row.removal_reason}
+    removals = {i: row.removal_reason for i, row in removed.items()}
+    return replace(record, removals=removals, changes={**record.changes, **removed})
 
 
-def list_earlier_removals(run: Run) -> list[int]:
-    """List the samples of stage 1 that a stage 2 lacks, if this run is one."""
-    folder = RunFolder(run.folder.resolve())
-    stage1 = folder.unpruned.stage1
-    if not folder.is_stage2 or not stage1.is_finished:  # a stage 2 may have been moved
-        return []
-    return np.setdiff1d(np.concatenate(read_partition(stage1.path)), run.job.train_ids.numpy()).tolist()
+def remember_changes(run: Run, comparison: dict[str, Any] | None) -> None:
+    """Store what a classifier's new model has trained on. Without a comparison, that model is stage 1."""
+    if not run.job.dataset.task.one_class:
+        return
+    if comparison is None or "last model" in read_parts(run):
+        store_parts(run, {"last model": {"is_stage1": comparison is None}})
+    if comparison and not is_unchanged(comparison) and run.job.execution.rules.has_one_label_check:
+        changes = list_changes(run, read_used_record(run), comparison)
+        write_changes(run.folder / comparison["runs"]["stage2"][0], changes)
 
 
 def publish_pruned_data(stage1: Stage1) -> list[str]:
     """Write both files after a pruning of a classifier. It may have needed no label check."""
     if not stage1.job.dataset.task.one_class or not stage1.job.execution.rules.has_one_label_check:
         return []
+    return publish_record(stage1, read_used_record(stage1))
+
+
+def read_used_record(stage1: Run) -> SampleRecord:
+    """Return the stored record with the check that a stage 2 has used, if there is one."""
     record = read_record(stage1)
     if stage1.config.check_with and not record.has_check:  # the flag had no effect
         record = read_record(replace(stage1, config=replace(stage1.config, check_with=None)))
     if not record.has_check and (suggestions := read_parts(stage1).get("labels")):  # of an older version's check
         record = apply_suggestions(record, **suggestions)
-    return publish_record(stage1, record)
+    return record
 
 
 def publish_checked_data(run: FinishedRun, check: SampleRecord) -> list[str]:

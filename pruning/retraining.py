@@ -10,6 +10,7 @@ from collections.abc import Iterator
 from typing import Any, NamedTuple
 
 from decentralized.former_names import forward_names
+from decentralized.pruning.removal_reasons import remember_changes
 from decentralized.pruning.stage2.continuation import suggest_continuing
 from decentralized.pruning.stage2.stage2_plan import Plans, TrainingPlan, resolve_plan, resolve_plans
 from decentralized.pruning.stage2.stage2_record import Stage2
@@ -59,7 +60,7 @@ def train_and_compare(
         trained = train_by_plan(stage1, plan, reuse)
 
     # 3. The differences from stage 1 and from the controls. One counts if its 95 % interval excludes zero.
-    return compare_stages(
+    comparison = compare_stages(
         stage1,
         method=plan.record["algorithm"],
         ratio=origin.share,
@@ -68,6 +69,8 @@ def train_and_compare(
         shares=tried_shares,
         equal_steps=controls.equal_steps,
     )
+    remember_changes(stage1, comparison)
+    return comparison
 
 
 def train_again(stage1: Stage1 | FinishedRun, stage2: Stage2, reuse: bool = True) -> Trained:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from decentralized.pruning.removal_reasons import publish_checked_data, publish_pruned_data
+from decentralized.pruning.removal_reasons import publish_checked_data, publish_pruned_data, remember_changes
 from decentralized.pruning.score_table import write_score_table
 from decentralized.training.labels.sample_record import SampleRecord
 from decentralized.training.scoring.stage1 import FinishedRun, Stage1
@@ -21,4 +21,6 @@ def publish_stage2(
         write_score_table(stage1)
         return publish_pruned_data(stage1)
     assert check is not None
+    if comparison is None:
+        remember_changes(stage1, None)
     return publish_checked_data(stage1, check)

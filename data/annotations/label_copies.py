@@ -22,6 +22,7 @@ from decentralized.utils.process.shell_words import quote_word
 # The columns that cleaned.csv adds, after corrected_LABEL. They share an ending, such as _2, if a name is taken.
 ADDED = ("corrected_probability", "is_checked", "is_removed", "removal_reason")
 CALLED_WRONG = "is_called_wrong"  # follows them from format 15 on
+REASONS = ("label_reason", "removed_by")  # and these from format 16 on
 MOST_FILLED = 0.6  # share of the rows that a column of checked labels has
 LEAST_KNOWN = 0.8  # share of its cells that are classes of the label
 LEAST_REPEATED = 0.9  # share of its cells that equal a sheet's checks, of which a person may have revised some
@@ -51,7 +52,7 @@ def find_added_columns(names: Sequence[str], label: str) -> list[str]:
         ending = match and match[1] or ""
         if match and f"{ADDED[1]}{ending}" in names and names[k - 1].startswith("corrected_"):
             original = names[k - 1].removeprefix("corrected_").removesuffix(ending)
-            added += [original, names[k - 1], *(f"{column}{ending}" for column in (*ADDED, CALLED_WRONG))]
+            added += [original, names[k - 1], *(f"{column}{ending}" for column in (*ADDED, CALLED_WRONG, *REASONS))]
     return [name for name in names if name in added and name != label]
 
 

@@ -19,11 +19,11 @@ from decentralized.peers.learning.team_job import TeamJob, make_baseline_job
 from decentralized.peers.learning.team_ridge import add_sums, sum_shard
 from decentralized.training.labels.checked_run import CheckedRun
 from decentralized.training.labels.earlier_corrections import tabulate_for_review
-from decentralized.training.labels.given_back import write_user_files
 from decentralized.training.labels.label_check import judge_labels
 from decentralized.training.labels.label_listing import describe_refuted, describe_spared
 from decentralized.training.labels.label_noise import OtherOwners
 from decentralized.training.labels.label_results import write_results
+from decentralized.training.labels.returned.given_back import write_user_files
 from decentralized.training.measuring.final_result import FEWEST_TO_COMPARE, measure_lead
 from decentralized.training.scoring.score_cache import write_sample_scores
 from decentralized.training.storage.kept_models import choose_rounds, read_model

@@ -12,6 +12,7 @@ from typing import Any
 import numpy as np
 import torch
 
+from decentralized.data.checked.checked_reading import OF_USERS
 from decentralized.pruning.kept_samples import describe_unsound, list_unsound, select_stage2
 from decentralized.pruning.prune import check_ratios
 from decentralized.pruning.retraining import Controls, train_and_compare, train_control
@@ -24,6 +25,7 @@ from decentralized.pruning.stage2.stage2_plan import derive_full_control, resolv
 from decentralized.pruning.stage2.stage2_record import Stage2, is_distilled, name_judge
 from decentralized.pruning.stage2.stage2_run import Trained, train_by_plan
 from decentralized.pruning.stage2.stage_comparison import describe_training_change, measure_difference
+from decentralized.pruning.stage2_results import publish_stage2
 from decentralized.training.core.data_split import load_data
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.labels.label_listing import list_caveats
@@ -45,7 +47,7 @@ from decentralized.training.storage.resolve import find_pruning_folder, use_mode
 from decentralized.training.storage.run_folder import lock_run_folder
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.errors import UsageError
-from decentralized.utils.process.progress import within
+from decentralized.utils.process.progress import say, within
 from decentralized.utils.registry import AUTO, EXACT_METHOD, RANDOM_SCORES, Share, get_selection_entry
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_files import read_partition
@@ -143,7 +145,6 @@ class Prunings:
             for method in self.list_methods(config) if config.stage == 1 else ():
                 stage1.scores(method)
             stages = self.prune_all(stage1)
-            write_score_table(stage1)
         unpruned = describe_stage(ALL, stage1.summary, stage1.run_dir)
         unpruned["folder"] = os.path.relpath(stage1.run_dir, stage1.folder)  # a stage 2 can be pruned again
         return {
@@ -161,6 +162,7 @@ class Prunings:
             warn_of_unreliable_scores(variant)
         stages: list[dict[str, Any]] = []
         on_all_samples: dict[Path, Trained | None] = {}
+        last: tuple[Stage1, dict[str, Any]] | None = None
         random_controls: dict[Share, Trained] = {}
         by_random_scores: dict[tuple[Share, str], Path] = {}
         for variant in variants:
@@ -178,6 +180,7 @@ class Prunings:
                 random = match_control(random_controls.get(ratio), stage2)
                 equal_steps = on_all_samples[full.run_dir] if full else None
                 record = train_and_compare(variant, stage2, controls=Controls(random, equal_steps))
+            last = variant, record
             run_dir = stage1.run_dir if is_unchanged(record) else stage1.folder / record["runs"]["stage2"][0]
             stage = describe_pruned_stage(variant, record["stage2"], run_dir) | describe_method(variant, record)
             if method == RANDOM_SCORES:
@@ -189,6 +192,10 @@ class Prunings:
             stages.append(stage)
         if equal_steps := next(iter(on_all_samples.values()), None):
             stages.insert(0, describe_stage(EQUAL_STEPS, *equal_steps))
+        if last is None:
+            write_score_table(stage1)
+        elif (lines := publish_stage2(*last)) and stage1.config.dataset_name in OF_USERS:
+            say(f"{lines[0]} (by the last pruning, {name_column(last[1])})")
         return stages
 
 

@@ -28,7 +28,8 @@ FOLDERS = """
     training/protocols training/setup training/storage
     training/measuring training/remote training training/scoring
     visualization/drawing visualization/reading visualization/plots visualization/report visualization
-    training/labels training/labels/refit pruning/rules pruning/stage2 pruning pruning/experiment
+    training/labels training/labels/refit training/labels/returned
+    pruning/rules pruning/stage2 pruning pruning/experiment
     valuation homogeneous/report homogeneous ledger/signing ledger/checking ledger/payment ledger
     federated federated/app
     peers/links peers/exchange peers/agreement peers/learning peers/private peers/pruning peers

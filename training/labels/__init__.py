@@ -17,7 +17,7 @@
     label_listing.py        the record as a table and in words
     earlier_corrections.py  the corrections that a second review must keep
     label_results.py        the files that hold the ranking
-    given_back.py           cleaned.csv and to_check.csv
+    returned/               cleaned.csv and to_check.csv
     pruning_doubts.py       what selections derive from the record
     margins.py              the mean margin of each sample, for --selection ccs
 

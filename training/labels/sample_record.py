@@ -71,6 +71,17 @@ class JudgeResult(NamedTuple):
     is_worse: bool
 
 
+class RowChange(NamedTuple):
+    """Say what the stages so far have made of a sample."""
+
+    removal_reason: str = ""
+    removed_by: str = ""
+    label: int | None = None  # the class that the last check of it has suggested; None without a check
+    probability: float | None = None  # of that class
+    label_reason: str = ""  # why its label was called wrong
+    given_label: int | None = None  # the user's own, by --new_labels
+
+
 @dataclass(frozen=True)
 class SampleRecord:
     """Hold a row for each sample of a run."""
@@ -90,6 +101,7 @@ class SampleRecord:
     failure: str = ""  # why a pruning had to do without it
     old_doubts: Mapping[str, np.ndarray] = field(default_factory=dict)  # what older prunings used instead (legacy.py)
     judge: JudgeResult | None = None  # if --check_with has replaced the run's own model (pretrained_judge.py)
+    changes: Mapping[int, RowChange] = field(default_factory=dict)  # by id, for cleaned.csv (row_verdicts.py)
 
     @property
     def is_train_m(self) -> np.ndarray:

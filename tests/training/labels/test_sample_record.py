@@ -14,11 +14,16 @@ from decentralized.attribution import harm
 from decentralized.pruning.removal_reasons import publish_pruned_data
 from decentralized.pruning.score_table import write_score_table
 from decentralized.training.labels import model_outputs, record_store
-from decentralized.training.labels.given_back import UserData, give_data_back, list_cleaned_rows, list_sheet_rows
 from decentralized.training.labels.label_check import check_labels
 from decentralized.training.labels.misfiled_batches import Batch
 from decentralized.training.labels.pruning_doubts import load_doubts
 from decentralized.training.labels.record_store import load_record, read_record
+from decentralized.training.labels.returned.given_back import (
+    UserData,
+    give_data_back,
+    list_cleaned_rows,
+    list_sheet_rows,
+)
 from decentralized.training.labels.sample_record import TEST, Rule
 from decentralized.training.labels.suggested_labels import list_suggestions
 from decentralized.training.scoring.stage1 import open_stage1

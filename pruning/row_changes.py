@@ -1,0 +1,91 @@
+"""Remember which rows each stage 2 has removed or relabelled, and why. A stage 2 that is pruned again inherits that.
+
+    results/<run_name>/influence/changes-*.json
+"""
+
+from __future__ import annotations
+
+import contextlib
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+
+from decentralized.pruning.stage2.folders import read_pruning
+from decentralized.training.core.new_labels import read_new_labels
+from decentralized.training.labels.record_store import Run
+from decentralized.training.labels.returned.row_verdicts import judge_rows
+from decentralized.training.labels.sample_record import RowChange, SampleRecord
+from decentralized.training.scoring.own_methods import strip_code
+from decentralized.utils.digest import digest_json
+from decentralized.utils.errors import UsageError
+from decentralized.utils.registry import get_selection_entry
+from decentralized.utils.stored.folder_reader import RunFolder
+from decentralized.utils.stored.run_files import read_json, read_partition, write_json
+from decentralized.utils.stored.sentences import describe_kept, get_selection, name_pruning
+
+Changes = dict[int, RowChange]
+EARLIER = "earlier pruning"
+
+
+def list_changes(run: Run, record: SampleRecord, comparison: dict[str, Any]) -> Changes:
+    """Return the rows that the stage 2 of a comparison lacks, and those whose label is in question."""
+    kept = np.concatenate(read_partition(run.folder / comparison["runs"]["stage2"][0]))
+    removed = np.setdiff1d(run.job.train_ids.numpy(), kept)
+    selection = get_selection_entry(get_selection(comparison))
+    reasons = record.add_removals(removed, strip_code(comparison["algorithm"]), selection).removals or {}
+    remover = f"{name_pruning(comparison)}, {describe_kept(comparison['ratio'])}"
+    rows = judge_rows(replace(record, changes=inherit_changes(run)))
+    for i, reason in reasons.items():
+        rows[i] = rows.get(i, RowChange())._replace(removal_reason=reason, removed_by=remover)
+    return {i: row for i, row in rows.items() if row.removal_reason or row.label_reason or row.given_label is not None}
+
+
+def inherit_changes(run: Run) -> Changes:
+    """Return what earlier stages and ``--new_labels`` have changed before this run."""
+    is_stage2 = RunFolder(run.run_dir.resolve()).is_stage2
+    changes = (read_changes(run.run_dir) if is_stage2 else None) or {}
+    if run.job.config.new_labels:
+        ids, labels = read_new_labels(run.job.config.new_labels, run.job.dataset)
+        for i, label in zip(ids.tolist(), labels.tolist(), strict=True):
+            row = changes.get(i, RowChange())
+            if not is_stage2:
+                changes[i] = RowChange(given_label=label)
+            elif label not in (row.label, row.given_label) and not row.removal_reason:
+                changes[i] = row._replace(label=label, probability=None, label_reason="an earlier correction")
+
+    for i, row in changes.items():
+        if row.removal_reason not in ("", EARLIER):
+            changes[i] = row._replace(removal_reason=EARLIER, removed_by=f"{row.removed_by}: {row.removal_reason}")
+    for i in list_earlier_removals(run):  # a sweep or an older version has stored no reasons
+        changes[i] = changes.get(i, RowChange())._replace(removal_reason=EARLIER)
+    return changes
+
+
+def list_earlier_removals(run: Run) -> list[int]:
+    """List the samples of stage 1 that a stage 2 lacks, if this run is one."""
+    folder = RunFolder(run.folder.resolve())
+    stage1 = folder.unpruned.stage1
+    if not folder.is_stage2 or not stage1.is_finished:  # a stage 2 may have been moved
+        return []
+    return np.setdiff1d(np.concatenate(read_partition(stage1.path)), run.job.train_ids.numpy()).tolist()
+
+
+def write_changes(stage2: Path, changes: Changes) -> None:
+    """Store the changes of a stage 2 in its run."""
+    path = locate_changes(stage2)
+    path.parent.mkdir(exist_ok=True)
+    write_json(path, {"rows": [[i, *row] for i, row in changes.items()]})
+
+
+def read_changes(stage2: Path) -> Changes | None:
+    """Return the stored changes of a stage 2; None if they are missing or damaged."""
+    with contextlib.suppress(UsageError, KeyError, TypeError, ValueError):
+        return {i: RowChange(*row) for i, *row in read_json(locate_changes(stage2))["rows"]}
+    return None
+
+
+def locate_changes(stage2: Path) -> Path:
+    """Return their file. Its name follows the stage's record, so an overwritten stage does not meet stale ones."""
+    return RunFolder(stage2.resolve()).parent.locate_changes(digest_json(read_pruning(stage2))[:12])
