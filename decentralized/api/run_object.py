@@ -409,7 +409,7 @@ class Run:
 
         ``model_B`` trains another network on the kept samples. It takes all that ``model`` takes in ``train``.
 
-        ``stage2_from="stage1"`` continues from this run's model for a quarter of the steps, instead of training anew.
+        ``stage2_from="stage1"`` continues briefly from this run's model, instead of training anew.
         The removed samples then still act through the weights. :meth:`clean_labels` takes it too.
         """
         method = name_method(method)

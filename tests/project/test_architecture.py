@@ -52,7 +52,6 @@ LAYER_OF_FILE = {  # files that lie where readers look for them, and count as pa
     "pruning/selections.py": "training/scoring",  # the released Stage1.selection asks it
     "pruning/kept_samples.py": "pruning/stage2",
     "pruning/legacy.py": "training/scoring",
-    **{f"training/labels/refit/{path.name}": "training/labels" for path in ROOT.glob("training/labels/refit/*.py")},
 }  # fmt: skip
 # Of these names the folder says which file is meant.
 MAY_REPEAT = {"__init__", "__main__", "legacy", "args", "commands", "demo", "server", "plots", "page", "influence"}
@@ -137,6 +136,8 @@ def imports(path: Path, at_start: bool = False, types: bool = False) -> set[str]
 def may_import(user: Path, used: Path) -> bool:
     """Return whether one file may import another, by their paths in the repository."""
     user, used = (Path(LAYER_OF_FILE.get(path.as_posix(), path.parent), path.name) for path in (user, used))
+    if {user.parent.as_posix(), used.parent.as_posix()} == {"training/labels", "training/labels/refit"}:  # one layer
+        return True
     package, other = user.parts[0], used.parts[0]
     if package != other and package in APPLICATIONS and other in APPLICATIONS:
         return False

@@ -94,6 +94,7 @@ def test_kfac_finds_the_harm_where_it_is_advised(tmp_path, capsys):
     assert "no_harm" not in load(prune(tmp_path, *flags, "--pruning_algorithm", "kfac") / "comparison.json")
 
 
+@pytest.mark.slow
 def test_edited_data_get_advice_that_works(tmp_path, capsys):
     train_table(tmp_path)
     table = tmp_path / "table.csv"

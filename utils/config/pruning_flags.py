@@ -208,7 +208,7 @@ class SelectionFlags:
     )
     stage2_epochs: float | None = flag(
         None, help="number of epochs of stage 2. Each has as many steps as an epoch of stage 1 (default: as many "
-        "epochs as in stage 1, or a quarter of them with --stage2_from stage1)", check=POSITIVE, when=RETRAINS,
+        "epochs as in stage 1, or usually fewer with --stage2_from stage1)", check=POSITIVE, when=RETRAINS,
     )
     sweep: tuple[float, ...] = flag(
         (), help="prune to each of these shares, as in 0.9 0.6 0.2, with each of the --methods, and plot the test "

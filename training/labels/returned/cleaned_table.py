@@ -12,7 +12,7 @@ import numpy as np
 from decentralized.data.annotations.label_copies import ADDED, CALLED_WRONG, name_added_columns
 from decentralized.data.checked.user_table import read_as_typed
 from decentralized.training.labels.returned.row_verdicts import judge_rows, list_corrected_labels, list_labels
-from decentralized.training.labels.returned.user_data import UserData
+from decentralized.training.labels.returned.user_rows import UserData
 from decentralized.training.labels.sample_record import RowChange, Rule, SampleRecord
 
 

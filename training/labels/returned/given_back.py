@@ -16,7 +16,7 @@ from decentralized.former_names import forward_names
 from decentralized.training.labels.refit.checked_judgement import can_refit
 from decentralized.training.labels.returned.cleaned_table import tabulate_cleaned
 from decentralized.training.labels.returned.row_verdicts import list_corrected_labels, list_labels
-from decentralized.training.labels.returned.user_data import UserData
+from decentralized.training.labels.returned.user_rows import UserData
 from decentralized.training.labels.sample_record import SampleRecord
 from decentralized.utils.random import numpy_rng
 from decentralized.utils.stored.cleaned_files import write_cleaned
