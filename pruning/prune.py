@@ -16,6 +16,7 @@ from decentralized.attribution.dice import score_centred_pairs, score_worker_pai
 from decentralized.former_names import forward_names
 from decentralized.pruning.kept_samples import select_stage2
 from decentralized.pruning.ratio_choice import count_choosing_folds
+from decentralized.pruning.removal_reasons import remember_verdicts
 from decentralized.pruning.retraining import train_again, train_and_compare, train_control
 from decentralized.pruning.rules.request import select_best
 from decentralized.pruning.rules.stored_harm import explain_missing_harm
@@ -81,6 +82,7 @@ def sweep(stage1: Stage1) -> dict[str, Any]:
         record |= describe_judging(stage1, method, min(config.sweep))
         record |= explain_missing_harm(stage1, method, min(config.sweep))
     write_sweep(stage1.folder, record)
+    remember_verdicts(stage1)
     write_score_table(stage1)
     return record
 
@@ -121,7 +123,7 @@ def write_node_view(stage1: Stage1, method: str) -> Path:
     sums_N = torch.zeros(stage1.run.num_workers, dtype=torch.float64)
     sums_N.index_add_(0, worker_n[is_held], scores_n[is_held])
     table = None
-    if method == "dice" and config.plots and config.is_centred:
+    if method == "dice" and config.plots and config.is_centred(method):
         table = score_centred_pairs(stage1.run, stage1.job.objective).tolist()
     elif method == "dice" and config.plots:
         steps = len(select_steps(stage1.run.num_steps, config.dice_hops, config.dice_rounds))

@@ -7,7 +7,14 @@ from dataclasses import replace
 from typing import Any
 
 from decentralized.former_names import forward_names
-from decentralized.pruning.row_changes import inherit_changes, list_changes, read_changes, write_changes
+from decentralized.pruning.row_changes import (
+    inherit_changes,
+    list_changes,
+    locate_changes,
+    read_changes,
+    write_changes,
+    write_verdicts,
+)
 from decentralized.training.labels.legacy import apply_suggestions
 from decentralized.training.labels.record_store import Run, read_parts, read_record, store_parts
 from decentralized.training.labels.returned.given_back import write_user_files
@@ -22,6 +29,7 @@ from decentralized.utils.stored.sentences import is_unchanged
 def publish_record(run: Run, record: SampleRecord) -> list[str]:
     """Write cleaned.csv and to_check.csv, and return lines that name them."""
     record = replace(record, changes=inherit_changes(run))
+    write_verdicts(run, record)
     with contextlib.suppress(UsageError, KeyError):  # there is no stage 2, or its folder is gone
         record = add_last_removals(run, record)
     if removals := {i: row.removal_reason for i, row in record.changes.items() if row.removal_reason}:
@@ -39,7 +47,8 @@ def add_last_removals(run: Run, record: SampleRecord) -> SampleRecord:
         return replace(record, removals=None if record.removals is None else {})
     if is_unchanged(comparison):
         return replace(record, removals={})
-    rows = read_changes(run.folder / comparison["runs"]["stage2"][0]) or list_changes(run, record, comparison)
+    path = locate_changes(run.folder / comparison["runs"]["stage2"][0])
+    rows = read_changes(path) or list_changes(run, record, comparison)
     removed = {i: row for i, row in rows.items() if row.removal_reason}
     removals = {i: row.removal_reason for i, row in removed.items()}
     return replace(record, removals=removals, changes={**record.changes, **removed})
@@ -53,7 +62,13 @@ def remember_changes(run: Run, comparison: dict[str, Any] | None) -> None:
         store_parts(run, {"last model": {"is_stage1": comparison is None}})
     if comparison and not is_unchanged(comparison) and run.job.execution.rules.has_one_label_check:
         changes = list_changes(run, read_used_record(run), comparison)
-        write_changes(run.folder / comparison["runs"]["stage2"][0], changes)
+        write_changes(locate_changes(run.folder / comparison["runs"]["stage2"][0]), changes)
+
+
+def remember_verdicts(stage1: Stage1) -> None:
+    """Store a classifier's verdicts for the stages of a sweep, which names no model and so writes no cleaned.csv."""
+    if stage1.job.dataset.task.one_class and stage1.job.execution.rules.has_one_label_check:
+        write_verdicts(stage1, replace(read_used_record(stage1), changes=inherit_changes(stage1)))
 
 
 def publish_pruned_data(stage1: Stage1) -> list[str]:

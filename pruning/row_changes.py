@@ -1,6 +1,6 @@
 """Remember which rows each stage 2 has removed or relabelled, and why. A stage 2 that is pruned again inherits that.
 
-    results/<run_name>/influence/changes-*.json
+    results/<run_name>/influence/changes-*.json    of each stage 2, and the latest verdicts of the run itself
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ from decentralized.utils.stored.run_files import read_json, read_partition, writ
 from decentralized.utils.stored.sentences import describe_kept, get_selection, name_pruning
 
 Changes = dict[int, RowChange]
-EARLIER = "earlier pruning"
+EARLIER, LEFT_OUT = "earlier pruning", "left out"
 
 
 def list_changes(run: Run, record: SampleRecord, comparison: dict[str, Any]) -> Changes:
@@ -45,22 +45,48 @@ def list_changes(run: Run, record: SampleRecord, comparison: dict[str, Any]) -> 
 def inherit_changes(run: Run) -> Changes:
     """Return what earlier stages and ``--new_labels`` have changed before this run."""
     is_stage2 = RunFolder(run.run_dir.resolve()).is_stage2
-    changes = (read_changes(run.run_dir) if is_stage2 else None) or {}
+    changes = recall_changes(run.run_dir) if is_stage2 else list_left_out(run)
     if run.job.config.new_labels:
         ids, labels = read_new_labels(run.job.config.new_labels, run.job.dataset)
         for i, label in zip(ids.tolist(), labels.tolist(), strict=True):
             row = changes.get(i, RowChange())
             if not is_stage2:
-                changes[i] = RowChange(given_label=label)
+                changes[i] = row._replace(given_label=label)
             elif label not in (row.label, row.given_label) and not row.removal_reason:
                 changes[i] = row._replace(label=label, probability=None, label_reason="an earlier correction")
 
     for i, row in changes.items():
-        if row.removal_reason not in ("", EARLIER):
+        if row.removal_reason not in ("", EARLIER, LEFT_OUT):
             changes[i] = row._replace(removal_reason=EARLIER, removed_by=f"{row.removed_by}: {row.removal_reason}")
     for i in list_earlier_removals(run):  # a sweep or an older version has stored no reasons
         changes[i] = changes.get(i, RowChange())._replace(removal_reason=EARLIER)
     return changes
+
+
+def recall_changes(stage2: Path) -> Changes:
+    """Return the changes of a stage 2. Where they have no verdict, the latest one of the run before it stands in."""
+    final_state = (read_pruning(stage2) or {}).get("stage1", "")
+    changes = read_changes(RunFolder(stage2.resolve()).parent.locate_changes(final_state[:12])) or {}
+    for i, row in (read_changes(locate_changes(stage2)) or {}).items():
+        verdict = changes.get(i, row) if row.label is None else row
+        changes[i] = verdict._replace(removal_reason=row.removal_reason, removed_by=row.removed_by)
+    return changes
+
+
+def list_left_out(run: Run) -> Changes:
+    """Return the samples that the user's lists have kept out of stage 1."""
+    job = run.job
+    dropped = job.train_ids[job.sample_weights_n[job.train_ids] == 0]
+    removers = dict.fromkeys(dropped.tolist(), "your list of dropped samples")
+    if job.config.keep_samples:
+        unused = set(range(len(job.dataset.targets_n))) - {*job.train_ids.tolist(), *job.val_ids.tolist()}
+        removers |= dict.fromkeys(sorted(unused), "your list of kept samples")
+    return {i: RowChange(LEFT_OUT, remover) for i, remover in removers.items()}
+
+
+def write_verdicts(run: Run, record: SampleRecord) -> None:
+    """Store the verdicts of a run, whose record has the inherited changes."""
+    write_changes(RunFolder(run.folder).locate_changes(run.final_state[:12]), judge_rows(record))
 
 
 def list_earlier_removals(run: Run) -> list[int]:
@@ -72,20 +98,19 @@ def list_earlier_removals(run: Run) -> list[int]:
     return np.setdiff1d(np.concatenate(read_partition(stage1.path)), run.job.train_ids.numpy()).tolist()
 
 
-def write_changes(stage2: Path, changes: Changes) -> None:
-    """Store the changes of a stage 2 in its run."""
-    path = locate_changes(stage2)
+def write_changes(path: Path, changes: Changes) -> None:
+    """Write changes, a list for each row."""
     path.parent.mkdir(exist_ok=True)
     write_json(path, {"rows": [[i, *row] for i, row in changes.items()]})
 
 
-def read_changes(stage2: Path) -> Changes | None:
-    """Return the stored changes of a stage 2; None if they are missing or damaged."""
+def read_changes(path: Path) -> Changes | None:
+    """Return stored changes; None if they are missing or damaged."""
     with contextlib.suppress(UsageError, KeyError, TypeError, ValueError):
-        return {i: RowChange(*row) for i, *row in read_json(locate_changes(stage2))["rows"]}
+        return {i: RowChange(*row) for i, *row in read_json(path)["rows"]}
     return None
 
 
 def locate_changes(stage2: Path) -> Path:
-    """Return their file. Its name follows the stage's record, so an overwritten stage does not meet stale ones."""
+    """Return the file of a stage 2. Its name follows its record, so an overwritten stage does not meet stale ones."""
     return RunFolder(stage2.resolve()).parent.locate_changes(digest_json(read_pruning(stage2))[:12])

@@ -14,7 +14,7 @@ mixing matrix. w_i is the weight of the sample in training, and q_j = 1/N that o
 can name one worker instead). A scored step stands for S_t steps of the training.
 
 DICE and Delete have two formulas each (--score_formula). Their sections give the published ones. The last section gives
-our centred ones, which are the default, and says how and why they differ.
+our centred ones, the default of new runs, and says how and why they differ.
 
 DICE and Delete take a sample's gradient in evaluation mode. So unlike the real step, it omits BatchNorm's batch
 statistics. The effect on the ranks was not measured.
@@ -431,7 +431,7 @@ DELETE = Method(
 
 # ---- centred DICE and Delete: our formulas ---------------------------------------------------------------------------
 #
-#     c(x) = grad L(x) - beta grad (training loss of all workers)(x)
+#     c(x) = grad L(x) - beta grad (training loss of all workers)(x)     beta: 1 if L is the loss, 0.1 for the error
 #     DICE:    score_i = (w_i / n_j) R <q_j c(x_j) + sum_k q_k W[k, j] c(x_k), grad loss_i(x_j)>   x_k: the final models
 #     Delete:  score_i = (w_i / (N n_j)) R mean over x of <c(x), grad loss_i(x)>                 x: late averaged models
 #
@@ -444,10 +444,10 @@ DELETE = Method(
 # 3. These are models that every run stores, so nothing is replayed. DICE takes the workers' final models for both
 #    x^t and x^{t+1}, and the last round's W. Delete takes both gradients at the averaged model.
 #
-# The second brings most of the gain if the rate decays (docs/measurements/influence-results.md). Scores of single
-# predictions, of real owners and of payments keep the published formulas.
+# Point 2 brings most of the gain if the rate decays (docs/measurements/influence-results.md). Single predictions, real
+# owners and payments keep the published formulas. So does a method whose hops, rounds or checkpoints a flag changes.
 
-# beta. The error swings less than the loss. Its own training gradient is no substitute: that also cancels the signal.
+# beta. The error swings less than the loss. Subtracting the gradient of the training error instead hides wrong labels.
 CENTRING = {"loss": 1.0, "error": 0.1}
 LATE_MODELS = 4  # after 39, 56, 77 and 100 % of the rounds
 DRAWN_FOR_ONE, DRAWN_FOR_EACH = 1000, 250  # training samples for a single model, and for each worker's

@@ -141,11 +141,18 @@ def get_share(stage: ExperimentStage) -> Share | None:
     return AUTO if stage.get("is_auto") else stage["share"]
 
 
+def is_in_row(stage: ExperimentStage, share: Share) -> bool:
+    """Return whether a training is compared at this share."""
+    if shares := stage.get("for_shares"):
+        return (AUTO if share == AUTO else f"{share:g}") in shares
+    return get_share(stage) in (None, share)
+
+
 def read_setting(folder: Path, runs: Sequence[ExperimentRun], share: Share) -> Setting:
     """Read the results of these seeds at one share, and compare each method with the controls."""
     entries: dict[str, Entry] = {}
     for run in runs:
-        stages = {stage["name"]: stage for stage in run["stages"] if get_share(stage) in (None, share)}
+        stages = {stage["name"]: stage for stage in run["stages"] if is_in_row(stage, share)}
         for name, stage in stages.items():
             entry = entries.setdefault(name, Entry(*identify_stage(stage), is_pruned=stage["share"] is not None))
             entry.stages.append(folder / run["folder"] / stage["folder"])

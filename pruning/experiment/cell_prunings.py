@@ -162,6 +162,7 @@ class Prunings:
             warn_of_unreliable_scores(variant)
         stages: list[dict[str, Any]] = []
         on_all_samples: dict[Path, Trained | None] = {}
+        shares_of_control: dict[Path, list[str]] = {}
         last: tuple[Stage1, dict[str, Any]] | None = None
         random_controls: dict[Share, Trained] = {}
         by_random_scores: dict[tuple[Share, str], Path] = {}
@@ -173,6 +174,8 @@ class Prunings:
                 full = derive_full_control(variant, plan)
                 if full and full.run_dir not in on_all_samples:
                     on_all_samples[full.run_dir] = train_control(variant, full)
+                if full:
+                    shares_of_control.setdefault(full.run_dir, []).append(label_share(ratio))
                 if method == "random":
                     random_controls[ratio] = train_by_plan(variant, plan, reuse=True)
                     stages.append(describe_pruned_stage(variant, *random_controls[ratio]))
@@ -190,8 +193,10 @@ class Prunings:
             if ratio != 1:
                 stage |= describe_choice(variant, method, np.concatenate(read_partition(run_dir)))
             stages.append(stage)
-        if equal_steps := next(iter(on_all_samples.values()), None):
-            stages.insert(0, describe_stage(EQUAL_STEPS, *equal_steps))
+        for summary, run_dir in filter(None, on_all_samples.values()):
+            stages.insert(0, describe_stage(EQUAL_STEPS, summary, run_dir))
+            if len(on_all_samples) > 1:  # the shares weight their workers differently
+                stages[0]["for_shares"] = sorted(set(shares_of_control[run_dir]))
         if last is None:
             write_score_table(stage1)
         elif (lines := publish_stage2(*last)) and stage1.config.dataset_name in OF_USERS:

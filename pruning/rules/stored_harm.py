@@ -27,7 +27,8 @@ from decentralized.utils.registry import DIFFICULTIES, Share, get_selection_entr
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.sentences import UNSCORED
 
-FEW_STEPS = 60  # below it, kfac finds harm that IF misses (docs/measurements/pruning-results.md)
+# With so many steps and validation samples, kfac finds harm that IF misses (docs/measurements/pruning-results.md).
+FEW_STEPS, ENOUGH_FOR_KFAC = range(30, 60), 140
 
 
 def list_weighted_samples(stage1: Stage1) -> Tensor:
@@ -114,8 +115,10 @@ def explain_missing_harm(stage1: Stage1, method: str, share: Share) -> dict[str,
     v = len(stage1.run.val_ids)
     is_possible = has_one_model(stage1) if has_own_test(method) else locate_harm(stage1).stem in read_parts(stage1)
     lines = harm.describe_no_harm(v, is_tested=v >= harm.FEWEST_FOLDS and is_possible)
-    if is_possible and not has_own_test(method) and stage1.run.num_steps < FEW_STEPS:
-        lines.append("after so few steps, this test often misses harm: use --pruning_algorithm kfac, or more --epochs")
+    if is_possible and not has_own_test(method) and stage1.run.num_steps < FEW_STEPS.stop:
+        is_measured = stage1.run.num_steps in FEW_STEPS and v >= ENOUGH_FOR_KFAC
+        remedy = "--pruning_algorithm kfac, or more --epochs" if is_measured else "more --epochs"
+        lines.append(f"after so few steps, this test often misses harm: use {remedy}")
     if stage1.config.prune_steps > 1:
         lines[0] = f"in the first step, {lines[0]}"
     return {"no_harm": lines}

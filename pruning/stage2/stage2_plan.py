@@ -3,10 +3,11 @@
 A control has the start, the length, the schedule, the network and the workers' weights of its stage 2. It differs only
 in its folder, its record and its data:
 
-- The random control keeps as many samples, drawn at random. For a given share, the draw has the same --prune_scope.
-  Under auto and --wrong_labels drop, it is from all samples alike: stage 2's counts would reveal the bad workers.
-- The control on all samples keeps all that stage 1 had, with their labels, and learns from no teacher. It is not
-  trained if stage 2 has the start and the length of stage 1. Stage 1 then stands in, with its own workers' weights.
+- The random control keeps as many samples, drawn at random, and follows --distill. For a given share, the draw has the
+  same --prune_scope. Under --train_ratio auto and --wrong_labels drop, it is from all samples alike. If each worker
+  kept as many as in stage 2, the control would profit from the method's finding of which workers have bad data.
+- The control on all samples keeps all that stage 1 had, with their labels, and ignores --distill. It exists only if
+  stage 2 has its own start or length. Otherwise stage 1 is compared as it is, and the verdict says how it differs.
 
 Legend: n samples of the data set.
 """

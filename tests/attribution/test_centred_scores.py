@@ -101,10 +101,11 @@ def test_both_formulas_stand_side_by_side(tmp_path, capsys):
 @pytest.mark.slow
 def test_older_runs_ledgers_and_the_options_of_the_papers_keep_the_published_formula(tmp_path):
     old = train(tmp_path, "--rules", 15, name="old")
-    assert not open_run(old).config.is_centred
+    assert not open_run(old).config.is_centred("dice")
     assert open_run(old, score_formula="centred").scores("dice")[1].name == "dice_centred.zarr"
-    assert not open_run(train(tmp_path), dice_rounds=2).config.is_centred
+    assert not open_run(train(tmp_path), dice_rounds=2).config.is_centred("dice")
+    assert open_run(tmp_path / "run", dice_rounds=2).config.is_centred("delete")
     paid = train(tmp_path, "--ledger", tmp_path / "ledger", name="paid")
-    assert not open_run(paid).config.is_centred
+    assert not open_run(paid).config.is_centred("dice")
     folder = prune(tmp_path, "--pruning_algorithm", "dice", "--no-control", name="paid")
     assert "is_centred" not in load(folder / "comparison.json")

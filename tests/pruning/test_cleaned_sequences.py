@@ -87,6 +87,7 @@ def test_a_correction_keeps_the_verdicts_of_the_pruning_before_it(tmp_path, caps
     assert second.removed_by[is_removed].str.match(r"IF \(triage\), .* kept: (harmful|wrong label)").all()
 
 
+@pytest.mark.slow
 def test_the_file_follows_new_labels(tmp_path, capsys):
     (tmp_path / "labels.txt").write_text("0 0\n1 2\n")  # mends the first label, and spoils the second
     run = train_table(tmp_path, "--new_labels", tmp_path / "labels.txt")
@@ -95,3 +96,25 @@ def test_the_file_follows_new_labels(tmp_path, capsys):
     for folder in run, corrected:
         rows = read_cleaned(folder).loc[:1, ["label", "corrected_label", "is_called_wrong"]]
         assert rows.values.tolist() == [["a", "a", "False"], ["c", "b", "True"]]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("flags", ["--sweep 0.6 --methods if", "--pruning_algorithm random --train_ratio 0.6"])
+def test_a_stage_without_verdicts_inherits_those_of_its_run(flags, tmp_path, capsys):
+    run = train_table(tmp_path)
+    assert main_pruned.main(["--stage1_dir", run, "--no-plots", *flags.split()]) == 0
+    if "random" in flags:
+        assert check_labels.main([run, "--no-plots"]) == 0
+    [stage] = run.glob("stage2_*")
+    run_command(stage, "relabel", capsys)
+    assert set(read_cleaned(stage).query("is_removed == 'True'").is_called_wrong) == {"True", "False"}
+
+
+@pytest.mark.slow
+def test_rows_that_the_user_left_out_count_as_removed(tmp_path, capsys):
+    (tmp_path / "drop.txt").write_text("1\n")
+    (tmp_path / "fix.csv").write_text('source,label,suggested,leave_out\n"table.csv, line 2",b,,yes\n')
+    run = train_table(tmp_path, "--drop_samples", tmp_path / "drop.txt", "--corrections", tmp_path / "fix.csv")
+    run_command(run, "relabel", capsys)
+    removed = read_cleaned(run).query("is_removed == 'True'")
+    assert removed.removed_by.to_dict() == {0: "your corrections", 1: "your list of dropped samples"}

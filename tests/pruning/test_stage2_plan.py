@@ -14,6 +14,9 @@ from decentralized.training.scoring.stage1 import open_stage1
 from decentralized.utils.config.parser import parse
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.statistics import share_interval
+from decentralized.utils.stored.folder_reader import RunFolder
+from decentralized.utils.stored.sentences import EQUAL_STEPS
+from decentralized.visualization.experiment_results import read_settings
 from decentralized.visualization.reading.run_names import read_seeds_row
 from decentralized.visualization.reading.stage_groups import StageGroup
 from tests.command import arguments, load, prune, refused, says, train
@@ -118,3 +121,12 @@ def test_several_seeds_have_their_mean_share_and_are_named_to_stage1_dir(tmp_pat
 
 def test_the_interval_of_a_share_ends_at_one():
     assert share_interval([0.9, 0.95, 1.0]) == pytest.approx((0.95, 0.826, 1), abs=1e-3)
+
+
+@pytest.mark.slow
+def test_each_row_of_an_experiment_has_the_control_with_its_weights(tmp_path):
+    flags = "--stage2_from stage1 --stage2_epochs 1 --pruning_algorithm random --train_ratio auto 0.8"
+    folder = prune(tmp_path, *flags.split()) / "experiment"
+    settings = read_settings(folder, RunFolder.read_experiment(RunFolder(folder).list_experiments()[0]))
+    is_weighted = {row.share: row.entries[EQUAL_STEPS].stages[0].name.endswith("by_samples") for row in settings}
+    assert is_weighted == {"auto": True, 0.8: False}

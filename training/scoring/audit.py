@@ -214,7 +214,7 @@ def audit_queries(stage1: Stage1, groups_Mg: Tensor, changes_MQ: np.ndarray) -> 
         methods[stage1.label(method)] = {
             "lds": correlations,
             "mean": mean,
-            "interval": [low, high],
+            "interval": [max(low, -1.0), min(high, 1.0)],
             "above_0.8": float(np.mean(np.array(known) > GOOD)) if known else float("nan"),
             "workers": [mean_interval(sums_Q.tolist()) for sums_Q in sum_by_worker(stage1, scores_Qn).T],
         }

@@ -121,11 +121,11 @@ def count_planned_steps(config: PruningConfig, job: Job) -> int:
     return 0 if is_cut else job.total_steps
 
 
-def select_options(config: PruningConfig) -> Options:
-    """Return the options of a configuration that are about scoring."""
+def select_options(config: PruningConfig, method: str = "") -> Options:
+    """Return the options of a configuration that are about scoring. Without a method, formulas are as published."""
     names = {field.name for field in dataclasses.fields(Options)}
     values = {name: value for name, value in vars(config).items() if name in names and value is not None}
-    return Options(**values, own=own_methods.list_own_options(config), is_centred=config.is_centred)
+    return Options(**values, own=own_methods.list_own_options(config), is_centred=config.is_centred(method))
 
 
 def doubt_flags(

@@ -62,8 +62,9 @@ def label_method(config: PruningConfig, method: str) -> str:
 def name_with_options(config: PruningConfig, method: str) -> str:
     """Return the name of a method with its options, which is the same in every run."""
     if not is_of_user(INFLUENCE, method):
-        is_other_formula = method in WITH_TWO_FORMULAS and config.score_formula not in (None, config.default_formula)
-        return f"{method}_{config.score_formula}" if is_other_formula else method
+        if method in WITH_TWO_FORMULAS and config.score_formula not in (None, config.choose_default_formula(method)):
+            return f"{method}_{config.score_formula}"
+        return method
     if is_own(method):
         name = short(method).replace(".py:", ".")
     elif method in RESERVED:
@@ -79,7 +80,7 @@ def name_with_options(config: PruningConfig, method: str) -> str:
 def describe_formula(config: PruningConfig, label: str) -> dict[str, bool]:
     """Return what records say of centred scores. ``label``: the name of a method in records."""
     method = label.removesuffix("_centred")
-    is_centred = config.is_centred and method in WITH_TWO_FORMULAS and not is_of_user(INFLUENCE, method)
+    is_centred = config.is_centred(method) and not is_of_user(INFLUENCE, method)
     return {"is_centred": True} if is_centred else {}
 
 

@@ -81,7 +81,7 @@ def load_scores(stage1: ScoredRun, method: str, fold: tuple[int, int] | None = N
     name = stage1.label(method)
     label = name if fold is None else f"{name}, fold {fold[0] + 1} of {fold[1]}"
     judges = run.val_ids if fold is None else select_fold(run, *fold)
-    options = select_options(config)
+    options = select_options(config, method)
     digest = digest_json([settings, run.job.execution.to_json()])[:12]
     unfinished = Unfinished(RunFolder(stage1.folder).influence_path / f"{name}-{digest}.unfinished")
     with bar(load_method(method).ticks(run, options), f"scoring with {label}", "step", config.quiet) as ticks:
@@ -231,7 +231,7 @@ def split_validation(val_ids: Tensor, F: int, seed: int) -> tuple[Tensor, ...]:
 def list_score_settings(stage1: ScoredRun, method: str) -> dict[str, Any]:
     """Return all that the scores of a method depend on: the run, its length and final state, and the options that the
     method reads."""
-    options, defaults, reader = select_options(stage1.config), Options(), load_method(method)
+    options, defaults, reader = select_options(stage1.config, method), Options(), load_method(method)
     if is_of_user(INFLUENCE, method):  # it may read any; its own are part of its name
         read = {name: value for name, value in vars(options).items() if name != "own"}
         for name in ("kfac_checkpoints", "is_centred"):  # older scores lack them

@@ -64,8 +64,8 @@ SCORING_FLAGS = {  # which also count where --stage 1 only computes scores
     "objective", "memory_gb", "kfac_checkpoints", "score_formula",
 }  # fmt: skip
 
-WITH_TWO_FORMULAS = ("dice", "delete")
-OF_PUBLISHED_FORMULAS = ("dice_hops", "dice_rounds", "delete_checkpoints")
+# The methods with two formulas, and the flags that only their published one has
+WITH_TWO_FORMULAS = {"dice": ("dice_hops", "dice_rounds"), "delete": ("delete_checkpoints",)}
 
 METHODS = (*INFLUENCE, "noprune")
 COMPARED = tuple(name for name in INFLUENCE if name not in (*BASELINES, DEEP_METHOD))
@@ -124,8 +124,14 @@ KFAC = When(
     lambda c: _uses(c, "kfac") or bool(c.explain and not c.explains_by),
     "it needs the method kfac (--pruning_algorithm kfac)",
 )
-DICE = When(lambda c: _uses(c, "dice"), "it needs the method dice (--pruning_algorithm dice)")
-DELETE = When(lambda c: _uses(c, "delete"), "it needs the method delete (--pruning_algorithm delete)")
+DICE = When(
+    lambda c: _uses(c, "dice") and (c.explains_by == "dice" or not c.is_centred("dice")),
+    "it needs the method dice (--pruning_algorithm dice) with its published formula",
+)
+DELETE = When(
+    lambda c: _uses(c, "delete") and (c.explains_by == "delete" or not c.is_centred("delete")),
+    "it needs the method delete (--pruning_algorithm delete) with its published formula",
+)
 FORMULA = When(lambda c: bool(_methods(c) & {*WITH_TWO_FORMULAS}), "it needs the method dice or delete")
 IF = When(lambda c: _uses(c, "if"), "it needs the method if (--pruning_algorithm if)")
 OBJECTIVE = When(
@@ -397,7 +403,7 @@ class FormulaFlags:
     score_formula: str | None = flag(
         None, help="for the methods 'dice' and 'delete'. 'published' follows the papers, and replays the training. "
         "'centred' subtracts the training gradient, at late models that the run has stored (default: centred, unless "
-        "the run has a --ledger or you change --dice_hops, --dice_rounds or --delete_checkpoints)",
+        "the run has a --ledger or you change the method's --dice_hops, --dice_rounds or --delete_checkpoints)",
         choices=("centred", "published"), when=FORMULA,
     )
 
@@ -446,19 +452,17 @@ class PruningConfig(
         is_named = self.explain and len(self.methods) == 1 and not (self.audit or self.sweep)
         return self.methods[0] if is_named else None
 
-    @property
-    def default_formula(self) -> str:
-        """Return the formula of DICE and Delete where no flag names one. A ledger pays by the published one."""
-        is_published = self.ledger or self._list_published_options() or not self.rules_in_force.has_centred_scores
+    def choose_default_formula(self, method: str) -> str:
+        """Return the formula of a method where no flag names one. A ledger pays by the published one."""
+        is_published = self.ledger or self._list_published_options(method) or not self.rules_in_force.has_centred_scores
         return "published" if is_published else "centred"
 
-    @property
-    def is_centred(self) -> bool:
-        """Return whether DICE and Delete give centred scores."""
-        return (self.score_formula or self.default_formula) == "centred"
+    def is_centred(self, method: str) -> bool:
+        """Return whether a method gives centred scores."""
+        return method in WITH_TWO_FORMULAS and (self.score_formula or self.choose_default_formula(method)) == "centred"
 
-    def _list_published_options(self) -> list[str]:
-        return [name for name in OF_PUBLISHED_FORMULAS if getattr(self, name) != getattr(PruningConfig, name)]
+    def _list_published_options(self, method: str) -> list[str]:
+        return [name for name in WITH_TWO_FORMULAS[method] if getattr(self, name) != getattr(PruningConfig, name)]
 
     @property
     def has_added_checks(self) -> bool:
@@ -536,8 +540,9 @@ class PruningConfig(
                 "or --explain in a command of its own."
             )
         self._check_selection()
-        if self.is_centred and (options := self._list_published_options()):
-            raise UsageError(f"--score_formula centred has no --{options[0]}: remove one of them.")
+        for method in filter(self.is_centred, WITH_TWO_FORMULAS):
+            if options := self._list_published_options(method):
+                raise UsageError(f"--score_formula centred has no --{options[0]}: remove one of them.")
         if self.check_with is not None and not self.check_with.startswith(("hf:", "timm:")):
             raise UsageError(f"--check_with {self.check_with}: give hf:NAME or timm:NAME, a pretrained network.")
         if self.check_with and self.dp_noise is not None:

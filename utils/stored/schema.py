@@ -183,6 +183,7 @@ class ExperimentStage(TypedDict):
     check_failure: str | None  # why the labels were not checked
     no_harm: list[str] | None  # what follows where the test of harm has found nothing
     is_reweighted: bool | None  # unlike in stage 1, its workers count by their samples
+    for_shares: list[str] | None  # whose control on all samples it is, if there are several
     is_centred: bool | None  # its scores, of DICE or Delete
     judge: str | None  # of --check_with
     judge_accuracy: float | None

@@ -715,7 +715,9 @@ def name_method(method: str, record: Mapping[str, Any] | None = None) -> str:
     """Return a scoring method under the title that its record has."""
     record = record or {}
     title = record.get("title") or METHODS.get(method, method)
-    return f"{title}, centred" if record.get("is_centred") and method in METHODS else title
+    if method.endswith(("_centred", "_published")):
+        return spell_method(method)
+    return f"{title}, centred" if record.get("is_centred") else title
 
 
 def relate_to_ceiling(lds: float, low: float, ceiling: float | None) -> tuple[float, float] | None:
@@ -759,6 +761,8 @@ def describe_audit(record: Mapping[str, Any]) -> str:
         if queries:
             rows[-1].append(f"{queries['ceiling']:.3f}")
     lines.append(align_columns(rows))
+    if queries and any(entry.get("is_centred") for entry in record["methods"].values()):
+        lines.append("single test samples are scored by the published formulas")
     if "ceiling" in record:
         lines.append(describe_ceiling(record["ceiling"]))
     if record["diverged"]:

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
-
 import numpy as np
 import pytest
 import torch
@@ -86,7 +84,7 @@ def test_scores_of_queries_add_up(folder, method):
     stage1, ids_Q = open_stage1(config), torch.tensor([3, 14, 15])
     each_Qn = score_test_samples(stage1, method, ids_Q)
     with stage1.run.judged_by(ids_Q, stage1.job.test_samples):
-        all_n = score_samples(method, stage1.run, replace(select_options(config), is_centred=False))
+        all_n = score_samples(method, stage1.run, select_options(config))
     assert all_n.abs().max() > 0
     torch.testing.assert_close(each_Qn.mean(0), all_n, rtol=1e-3, atol=1e-4 * float(all_n.abs().max()))
 

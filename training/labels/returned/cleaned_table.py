@@ -33,8 +33,8 @@ def tabulate_cleaned(data: UserData, record: SampleRecord) -> Iterator[list[str]
         if source in data.given_labels and label_places:
             cells[label_places[0]] = data.spell(data.given_labels[source])
         corrected, added = describe_label(data, source, verdicts[place] if place >= 0 else None)
-        reason = "left out" if source in data.left_out else (record.removals or {}).get(place, "")
-        remover = "your sheet" if source in data.left_out else record.changes.get(place, RowChange()).removed_by
+        reason = "left out" if source in data.removers else (record.removals or {}).get(place, "")
+        remover = data.removers.get(source) or record.changes.get(place, RowChange()).removed_by
         added |= {"is_removed": str(bool(reason)), "removal_reason": reason, "removed_by": remover}
         yield [*cells, corrected, *(added[column] for column in columns)]
 
@@ -42,7 +42,7 @@ def tabulate_cleaned(data: UserData, record: SampleRecord) -> Iterator[list[str]
 def choose_columns(data: UserData, record: SampleRecord) -> list[str]:
     """Return the added columns after the corrected label."""
     rules = data.job.execution.rules
-    has_removals = record.removals is not None or bool(data.left_out)
+    has_removals = record.removals is not None or bool(data.removers)
     has_verdicts = record.has_check or any(change.label_reason for change in record.changes.values())
     columns = list(ADDED if has_removals else ADDED[:2])
     if has_verdicts and rules.has_wrong_label_column:

@@ -98,6 +98,14 @@ class UserData:
         """Return the sources that the user's sheet has removed."""
         return frozenset(self.job.dataset.checks.left_out if self.job.dataset.checks else ())
 
+    @cached_property
+    def removers(self) -> dict[str, str]:
+        """Return which of the user's files has removed a row, by its source."""
+        removers = dict.fromkeys(self.left_out, "your sheet")
+        if corrections := self.job.corrections:
+            removers |= {corrections.sources[i]: "your corrections" for i in np.flatnonzero(corrections.is_left_out_s)}
+        return removers
+
     def spell(self, name: str) -> str:
         """Return a class as the user writes it."""
         return self.spellings.get(name, name)
