@@ -242,7 +242,7 @@ def describe_choice(stage1: Stage1, method: str, kept_ids: np.ndarray) -> dict[s
             notes["check_notes"] = caveats
         unsound = list_unsound(stage1, method, stage1.selection, scores_n)
         if np.isin(np.concatenate(unsound), kept_ids).any():
-            notes["label_note"] = describe_unsound(stage1, *unsound, kept_ids, ratio)
+            notes["label_note"] = describe_unsound(stage1, *unsound, kept_ids, ratio, method)
     tie_note = describe_ties(stage1, method, stage1.selection, scores_n, torch.from_numpy(kept_ids))
     if tie_note and ratio != AUTO:
         notes["tie_note"] = tie_note
