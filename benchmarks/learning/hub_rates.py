@@ -1,4 +1,4 @@
-"""Fine-tune image networks of the hub at their default rates, beside other rates and the frozen network.
+"""Fine-tune image networks of the hub at their default rates, beside the frozen network.
 
     python -m benchmarks.learning.hub_rates --cifar FOLDER    it needs pip install ".[pretrained]"
 
@@ -27,7 +27,6 @@ SETTINGS = {
     "frozen": "--trainable head",
     "SGD": "--trainable all",
     "AdamW": "--trainable all --optimizer adamw",
-    "AdamW at 2e-5": "--trainable all --optimizer adamw --lr 2e-5",
 }
 
 

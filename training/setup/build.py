@@ -144,7 +144,7 @@ def build_on_split(
     keep_outputs(config, models, task)
     if is_hub_fine_tuning(vars(config)) and not config.weights:
         for model in models:
-            start_new_head(model)
+            start_new_head(model, config.optimizer)
     plan = find_continued_blueprint(config) or plan_network(config, sizes_of(config, dataset.vocabulary))
     plan.setdefault("adaptation", plan_adaptation(config, task, samples.shape))
     blueprint = describe_blueprint(config, models[0], plan | {"form": form}, start_of(config.seed), samples.shape)

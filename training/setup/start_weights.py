@@ -144,7 +144,7 @@ def keep_outputs(config: Config, models: Sequence[nn.Module], task: Task) -> Non
             copy_outputs(models, place, published, old, places, task)
 
 
-def start_new_head(model: Any) -> None:
+def start_new_head(model: Any, optimizer: str) -> None:
     """Start the new head of a hub's image network at zero, so that no random gradient reaches its published layers.
 
     These bear only a tiny rate. So their last LayerNorm enlarges the features, and the head learns faster than they."""
@@ -152,8 +152,9 @@ def start_new_head(model: Any) -> None:
         return
     for parameter in find_head(model)[1].parameters():
         nn.init.zeros_(parameter)
+    gain = HUB_FEATURE_GAIN**2 if optimizer in ("adam", "adamw") else HUB_FEATURE_GAIN
     for parameter in getattr(model.network.base_model, "layernorm", nn.Identity()).parameters():
-        parameter.detach().mul_(HUB_FEATURE_GAIN)
+        parameter.detach().mul_(gain)
 
 
 def warn_of_discarded_head() -> None:
