@@ -44,7 +44,8 @@ def add_last_removals(run: Run, record: SampleRecord) -> SampleRecord:
     comparison = read_json(RunFolder(run.folder).last_comparison_path)
     is_stage1_last = read_parts(run).get("last model", {}).get("is_stage1")
     if is_stage1_last or comparison["algorithm"] in ("noprune", "relabel"):
-        return replace(record, removals=None if record.removals is None else {})
+        is_stale = record.removals is not None and run.job.execution.rules.has_removals_of_last_model
+        return replace(record, removals={}) if is_stale else record
     if is_unchanged(comparison):
         return replace(record, removals={})
     path = locate_changes(run.folder / comparison["runs"]["stage2"][0])

@@ -77,7 +77,7 @@ def test_seeds_sweeps_and_experiments_say_it_too(tmp_path, capsys, flags, beginn
 
 def test_workers_count_by_what_they_keep_in_the_control_too(confused):
     stages = [confused.folder / f"stage2_{name}_auto" for name in ("if", "random")]
-    assert count_kept(stages[0]) == count_kept(stages[1])
+    assert sum(count_kept(stages[0])) == sum(count_kept(stages[1]))
     assert np.ptp(np.divide(count_kept(stages[0]), count_kept(confused.run_dir))) > 0.05
     assert {load(stage / "config.json")["config"]["worker_weights"] for stage in stages} == {"samples"}
 
@@ -115,7 +115,7 @@ def test_an_experiment_has_both_controls_and_a_stage_is_replayed(confused, copy_
     folder = prune(results, *PAIRS, *AUTO, "delete", "--train_ratio", "auto", "0.5", "--plots")
     table, log = capsys.readouterr()
     assert "IF finds" in log and "harmful samples, chosen by Delete" in log
-    assert "samples that each training keeps" in table and "prunings, unlike in stage 1, workers count" in table
+    assert "samples that each training keeps" in table and "prunings, unlike in stage 1, workers are weighted" in table
     row = pd.read_csv(folder / "experiment/table.csv").set_index("kept").loc["auto"]
     assert row["IF (triage) mean"] > 0.05 + max(row["random mean"], row["random scores (triage) mean"])
     assert row["IF (triage) kept"] == row["random kept"] < 0.9
@@ -123,7 +123,7 @@ def test_an_experiment_has_both_controls_and_a_stage_is_replayed(confused, copy_
     assert main.main(["--config", stage / "config.json", "--results_dir", results, "--run_name", "again"]) == 0
     assert summary(results / "again/stage1")["test_loss"] == summary(stage)["test_loss"]
     prune(results, *PAIRS, *AUTO[:3], "dice")
-    assert count_kept(folder / "stage2_random_auto_like_dice") == count_kept(folder / "stage2_dice_auto")
+    assert sum(count_kept(folder / "stage2_random_auto_like_dice")) == sum(count_kept(folder / "stage2_dice_auto"))
     assert main_pruned.main(["--stage1_dir", stage, "--pruning_algorithm", "noprune", "--no-plots"]) == 0
     assert count_kept(stage / "stage2_noprune") == count_kept(stage)
 

@@ -153,7 +153,8 @@ def test_the_cleaned_table_has_every_cell_as_typed_and_trains_without_its_additi
         header, *rows = csv.reader(file)
     added = ["corrected_label_2", "corrected_probability_2", "is_checked_2", "is_removed_2", "removal_reason_2"]
     added.append("is_called_wrong_2")
-    assert header == [*table, *added]
+    assert header == [*table, *added, "label_reason_2", "removed_by_2"]
+    rows = [row[:-2] for row in rows]
     assert [row[:-6] for row in rows] == table.replace("=fly", "'=fly").to_numpy().tolist()
     assert rows[201][-6:] == ["", "", "False", "False", "", "False"]
     removed = [row for row in rows if row[-3] == "True"]

@@ -27,7 +27,7 @@ def test_drop_removes_the_suspects_and_compares_with_as_many_random_samples(tmp_
     folder = prune(tmp_path, *NOISY, "--wrong_labels", "drop")
     first, second, control = (read_partition(folder / name) for name in ("stage1", "stage2_drop", "stage2_drop_random"))
     assert set(np.concatenate(first)) - set(np.concatenate(second)) == set(read_suspects(folder)["sample"])
-    assert list(map(len, second)) == list(map(len, control)) and not all(map(np.array_equal, second, control))
+    assert sum(map(len, second)) == sum(map(len, control)) and not all(map(np.array_equal, second, control))
     record = load(folder / "comparison_drop.json")
     assert record["stage2"]["test_loss"] < 0.7 * record["control"]["test_loss"]
     assert record["stage2"]["rounds"] == record["stage1"]["rounds"]

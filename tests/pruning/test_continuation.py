@@ -38,6 +38,14 @@ def open_run(folder, *flags):
     return open_stage1(parse(PruningConfig, arguments(folder, *flags), ""))
 
 
+@pytest.fixture(scope="module", autouse=True)
+def allow_few_steps():
+    """Let these tiny runs continue for a quarter, as long ones do. test_stage2_plan.py has the lower limit."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(continuation, "FEWEST_STEPS", 1)
+        yield
+
+
 @pytest.fixture(scope="module")
 def continued(tmp_path_factory):
     return prune(tmp_path_factory.mktemp("continued"), *HALF, *CONTINUE)

@@ -104,7 +104,7 @@ def test_each_kind_of_evidence_permits_a_change(monkeypatch):
 
 
 @pytest.mark.slow
-def test_the_first_pruning_is_short_and_names_kfac(tmp_path, capsys):
+def test_the_first_pruning_is_short_and_labels_its_models(tmp_path, capsys):
     words = ["--results_dir", str(tmp_path), "--max_rounds", "60", "--max_train", "400", "--num_workers", "2"]
     assert main.main(words) == 0
     capsys.readouterr()
@@ -112,4 +112,5 @@ def test_the_first_pruning_is_short_and_names_kfac(tmp_path, capsys):
     lines = "".join(capsys.readouterr()).splitlines()
     text = "\n".join(line for line in lines if not re.search(r"\d+/\d+ \[|measurably worse|label check", line))
     assert len(text.split()) <= 150, text
-    assert "unreliable" not in text and text.count("kfac") == 1 and text.count("model: ") == 2 and "time: " in text
+    assert "unreliable" not in text and "kfac" not in text and "time: " in text
+    assert text.count("model: ") == text.count("model on 20 %: ") == 1

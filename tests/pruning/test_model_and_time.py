@@ -122,12 +122,12 @@ def test_the_plan_follows_the_flags(tmp_path, flags, trainings):
 
 
 @pytest.mark.slow
-def test_bars_differ_and_the_terminal_names_kfac(tmp_path, capsys, monkeypatch):
+def test_bars_differ_and_the_record_has_the_doubt(tmp_path, capsys, monkeypatch):
     pytest.importorskip("onnxruntime")
     names, begin = [], LogBar.__init__
     monkeypatch.setattr(LogBar, "__init__", lambda bar, **given: names.append(given["desc"]) or begin(bar, **given))
     run = prune(tmp_path, "--model", "cnn", "--pruning_algorithm", "if", "--plots", "--no-quiet")
     trainings = [name for name in names if "gossip" in name]
     assert len(set(trainings)) == len(trainings) == 5
-    assert "ReLU" in load(run / "node_view_if.json")["doubt"] and "kfac" in capsys.readouterr().out
+    assert "ReLU" in load(run / "node_view_if.json")["doubt"]
     assert export.main([run, tmp_path / "model.onnx"]) == 0 and "using stage 1" in capsys.readouterr().err

@@ -38,7 +38,9 @@ def assert_pinned(kept, pinned):
 
 
 @pytest.mark.parametrize("case", PINNED_TRIAGE)
-def test_triage_and_auto_keep_the_released_samples(request, case):
+def test_triage_and_auto_keep_the_released_samples(request, case, monkeypatch):
+    for rule in ("has_centred_scores", "has_uniform_control"):
+        monkeypatch.setattr(vars(Rules)[rule], "first_format", FORMAT + 1)
     labels, method, scope, share = case.split()
     stage1 = request.getfixturevalue(labels)
     stage1 = dataclasses.replace(stage1, config=dataclasses.replace(stage1.config, prune_scope=scope))

@@ -83,6 +83,8 @@ def test_the_help_of_a_script_fits_on_two_screens(script, first, monkeypatch):
     assert len(shown.splitlines()) <= 100
     flags = re.findall(r"(?m)^  --(\w+)", shown)
     assert flags[0] == first and {"model", "num_workers", "mode", "alpha"} <= set(flags[:12])
+    if script == "main_pruned.py":
+        assert {"checked_labels", "stage2_from", "explain"} <= set(flags) and "[cnn_smooth_stem]" in shown
 
 
 def test_a_long_list_of_choices_is_printed_once(capsys):

@@ -48,9 +48,8 @@ EPILOG = (
 SCRIPTS = ("Config", "PruningConfig", "PruningCommand")  # the configurations of the two scripts
 OVERVIEW = {  # what their --help shows, as far as a script has these flags
     "the experiment": "pruning_algorithm train_ratio selection stage stage2_from dataset_name dataset_path download "
-    "model num_workers mode alpha epochs seeds",
-    "other data and training": "label_column image_size batch_size lr protocol device",
-    "wrong labels": "checked_labels check_with wrong_labels explain",
+    "model num_workers mode alpha epochs seeds explain",
+    "other data and training": "label_column checked_labels image_size batch_size lr protocol device",
     "the run's folder": "results_dir run_name stage1_dir resume overwrite plots",
 }
 LONG_LIST = 8  # so many choices are printed only for the first flag that takes them
@@ -102,8 +101,7 @@ class _ShowOverview(argparse.Action):
             group = overview.add_argument_group(title)
             for name in filter(fields.get, names.split()):
                 field = copy.copy(fields[name])
-                if name in getattr(self.const, "image_defaults", ()):
-                    field.default = f"{self.const.image_defaults[name]}, see above"
+                field.default = getattr(self.const, "image_defaults", {}).get(name, field.default)
                 add_flag(group, field, hints[name], is_short=True)
         overview.print_help()
         parser.exit()

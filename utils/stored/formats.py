@@ -357,6 +357,8 @@ class Rules(int):
     has_weighted_controls = Since(16)
     # cleaned.csv names what has removed or relabelled a row; before, it lacked these two columns
     has_reason_columns = Since(16)
+    # after a stage 2 on all samples, cleaned.csv removes none; before, it kept the removals of the pruning before it
+    has_removals_of_last_model = Since(16)
 
 
 def record_rules(rules: int) -> dict[str, int]:

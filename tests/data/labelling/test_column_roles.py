@@ -170,7 +170,7 @@ def test_cleaned_data_keep_spellings_earlier_columns_and_edits():
     pruned = read_csv(path)
     assert prune(second) == 0
     cleaned = read_csv(path)
-    assert cleaned.removal_reason.equals(pruned.removal_reason) and "True" in set(cleaned.is_removed)
+    assert "True" in set(pruned.is_removed) and set(cleaned.is_removed) == {"False"}  # the last model had all rows
     assert set(cleaned.corrected_label) == set(read_csv("run/to_check.csv").label) == set(codes.values())
     assert set(cleaned.sign) == {"+"}
     assert path.read_bytes().startswith(b"\xef\xbb\xbf") and Path("run/to_check.csv").read_bytes().isascii()

@@ -69,6 +69,7 @@ def test_a_run_that_is_pruned_and_corrected_is_checked_once_and_has_one_count(ru
         patch.setattr(model_outputs, "collect_outputs", None)
         patch.setattr(harm, "examine_influences", None)
         run_command(f"{data} --pruning_algorithm if --train_ratio 0.5")
+        pruned = pd.read_csv("run/cleaned.csv")
         capsys.readouterr()
         run_command(f"{data} --wrong_labels relabel")
     of_correction = capsys.readouterr().out
@@ -78,7 +79,7 @@ def test_a_run_that_is_pruned_and_corrected_is_checked_once_and_has_one_count(ru
     wrong = ranking.query("label != suggested")
     trained = (wrong.part == "train").sum()
     assert cleaned.is_called_wrong.sum() == len(wrong) > 10 and scores.is_wrong_if.sum() == trained
-    assert (cleaned.removal_reason == "harmful").sum() == (scores.is_harmful_if & ~scores["kept_if_0.5"]).sum()
+    assert (pruned.removal_reason == "harmful").sum() == (scores.is_harmful_if & ~scores["kept_if_0.5"]).sum()
     expected = f"label check calls {len(wrong)} labels wrong"
     if data == CHECKED:
         both = (scores.is_harmful_if & scores.is_wrong_if).sum()
