@@ -135,4 +135,4 @@ def test_each_row_of_an_experiment_has_the_control_with_its_weights(tmp_path):
 @pytest.mark.slow
 def test_two_shares_say_once_that_no_harm_was_found(tmp_path, capsys):
     prune(tmp_path, "--pruning_algorithm", "if")
-    assert capsys.readouterr().out.count("no harm was found") == 1
+    assert capsys.readouterr().out.count("no sample proved harmful") == 1

@@ -569,7 +569,7 @@ def describe_comparison(
 def _join_verdicts(record: Mapping[str, Any], smaller: Mapping[str, Any], metric: Metric) -> str:
     """Return the verdicts on two shares in few words."""
     if record.get("no_harm"):
-        record, smaller = ({**share, "no_harm": ["no harm was found"]} for share in (record, smaller))
+        record, smaller = ({**share, "no_harm": ["no sample proved harmful"]} for share in (record, smaller))
     first, second = (
         (describe_verdict(share, metric, f"keeping {_name_share(share)}") or "").splitlines()
         for share in (record, smaller)

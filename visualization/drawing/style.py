@@ -6,6 +6,7 @@ Legend: N workers, S seeds, T logged rounds, E edges.
 
 from __future__ import annotations
 
+import contextlib
 import functools
 import math
 import textwrap
@@ -23,7 +24,6 @@ from matplotlib.collections import LineCollection
 from matplotlib.figure import Figure
 from matplotlib.patches import FancyArrowPatch
 from matplotlib.ticker import LogLocator, MaxNLocator, NullFormatter, ScalarFormatter
-from PIL import Image
 
 from decentralized.utils.registry import INFLUENCE
 from decentralized.utils.stored.run_files import PathLike, write_atomically
@@ -154,19 +154,21 @@ def save(figure: Figure, path: PathLike) -> Path:
 
 
 def write_png(figure: Figure, file: IO[bytes]) -> None:
-    """Lay a figure out and draw it in one pass. ``savefig`` makes two, and compresses an alpha channel of ones."""
-    own_canvas, own_dpi = figure.canvas, figure.dpi
-    try:
-        canvas = FigureCanvasAgg(figure)
-        figure.set_dpi(DPI)
-        canvas.draw()
-        image = Image.fromarray(np.asarray(canvas.buffer_rgba()))
-    finally:
-        figure.set_dpi(own_dpi)
-        figure.set_canvas(own_canvas)
-    if image.getchannel("A").getextrema() == (255, 255):
-        image = image.convert("RGB")
-    image.save(file, "png", dpi=(DPI, DPI), **FORMATS["png"]["pil_kwargs"])
+    """Lay a figure out, and draw it once. With a layout engine, ``savefig`` would draw it twice."""
+    canvas, dpi, engine = figure.canvas, figure.dpi, figure.get_layout_engine()
+    with matplotlib.rc_context({"figure.constrained_layout.use": False, "figure.autolayout": False}):
+        try:
+            FigureCanvasAgg(figure)
+            figure.set_dpi(DPI)
+            if engine and figure.axes:
+                with contextlib.suppress(ValueError):  # as Figure.draw does
+                    engine.execute(figure)
+            figure.set_layout_engine(None)
+            type(figure).savefig(figure, file, format="png", dpi=DPI, **FORMATS["png"])
+        finally:
+            figure.set_layout_engine(engine)
+            figure.set_dpi(dpi)
+            figure.set_canvas(canvas)
 
 
 def category(k: int) -> dict[str, str]:
