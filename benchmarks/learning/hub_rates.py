@@ -20,7 +20,10 @@ from decentralized.utils.config.parser import parse
 from decentralized.utils.config.pruning_flags import PruningConfig
 
 DINO, SWIN = "facebook/dinov2-small", "microsoft/swin-tiny-patch4-window7-224"
-SIZES = {DINO: {"size": {"shortest_edge": 56}, "crop_size": {"height": 56, "width": 56}}, SWIN: {}}
+CHANGES = {  # to a file of each network
+    DINO: ("preprocessor_config.json", {"size": {"shortest_edge": 56}, "crop_size": {"height": 56, "width": 56}}),
+    SWIN: ("config.json", {"drop_path_rate": 0.0}),  # its own stochastic depth does not follow --seed, and is refused
+}
 IMAGES = {DINO: (600, 300), SWIN: (160, 100)}  # to train on, and to test; Swin needs its 224 pixels
 TRAINING = "--dataset_name cifar10_clean --num_workers 2 --epochs 3 --eval_every 1000 --seed 62 --threads 1 --quiet"
 SETTINGS = {
@@ -49,14 +52,15 @@ def main(options: Options) -> Report:
 
 
 def measure_accuracy(run: Path, network: str, setting: str) -> float:
-    """Train a copy of the network with its size of SIZES, and return its test accuracy."""
+    """Train a copy of the network with its CHANGES, and return its test accuracy."""
     from huggingface_hub import hf_hub_download
 
     copy = run.parent / network
     for name in ("config.json", "model.safetensors", "preprocessor_config.json"):
         hf_hub_download(network, name, local_dir=copy)
-    path = copy / "preprocessor_config.json"
-    path.write_text(json.dumps(json.loads(path.read_bytes()) | SIZES[network]), encoding="utf-8")
+    name, changes = CHANGES[network]
+    path = copy / name
+    path.write_text(json.dumps(json.loads(path.read_bytes()) | changes), encoding="utf-8")
 
     flags = f"{TRAINING} {SETTINGS[setting]} --pruning_algorithm if --resume".split()
     flags += ["--model", f"hf:{copy}", "--results_dir", str(run.parent), "--run_name", run.name]
