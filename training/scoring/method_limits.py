@@ -151,9 +151,9 @@ def doubt_flags(
     if is_sgd and job.dataset.task.one_class and distance > FARTHEST:
         return "the training is too long for its learning rate; use kfac, a smaller --lr or fewer --epochs"
     if not is_sgd and config.model == "gpt" and not config.weights:
-        return "gpt starts from random weights; use kfac, gpt_smooth, or pretrained --weights"
+        return "gpt starts from random weights; use gpt_smooth, or pretrained --weights"
     if not is_sgd and job.dataset.task.kind == "language" and config.eps < SMALLEST_EPS:
-        return f"--eps {config.eps:g} is too small for a language model; use kfac, or 1e-3 or more"
+        return f"--eps {config.eps:g} is too small for a language model; use 1e-3 or more"
     is_foreign = config.model not in NETWORKS or is_of_user(NETWORKS, config.model)
     trained = sum(parameter.numel() for parameter in job.model.parameters() if parameter.requires_grad)
     if is_foreign and not config.smooth_layers and trained > LARGE and is_deep(job):  # such as a whole transformer
