@@ -40,12 +40,7 @@ def publish_run(stage1: Stage1 | FinishedRun, results: dict[str, Any], check: Sa
     if config.plots and "small_share" not in results:  # two shares fill the screen already
         announce_drawing(config.quiet)
     if comparison:
-        print(describe_comparison(comparison, has_advice(stage1), results.get("small_share")))
-        print(describe_new_model(stage1, comparison))
-        if setback := describe_setback(stage1, comparison):
-            print(setback)
-        if smaller := results.get("small_share"):
-            print(f"model on {format_share(smaller['ratio'])}: {locate_new_model(stage1.folder, smaller)}")
+        print_comparison(stage1, comparison, results.get("small_share"))
     data_lines = publish_stage2(stage1, comparison, check) if comparison or check else []
     if data_lines and (check or (has_advice(stage1) and config.dataset_name in OF_USERS)):
         print("\n".join(data_lines))
@@ -56,6 +51,16 @@ def publish_run(stage1: Stage1 | FinishedRun, results: dict[str, Any], check: Sa
         if check and comparison:
             print(describe_loss_curves(stage1.folder, has_plots=True))
     publish_results(stage1)
+
+
+def print_comparison(stage1: Stage1 | FinishedRun, comparison: dict[str, Any], smaller: dict[str, Any] | None) -> None:
+    """Print the table, the verdict and the new models. ``smaller``: the comparison of a further share."""
+    print(describe_comparison(comparison, has_advice(stage1), smaller))
+    print(describe_new_model(stage1, comparison))
+    if setback := describe_setback(stage1, comparison):
+        print(setback)
+    if smaller:
+        print(f"model on {format_share(smaller['ratio'])}: {locate_new_model(stage1.folder, smaller)}")
 
 
 def describe_new_model(stage1: Stage1 | FinishedRun, comparison: dict[str, Any]) -> str:

@@ -128,7 +128,8 @@ def weigh_control(stage1: Stage1 | FinishedRun, plan: TrainingPlan, former: str)
 
 def draw_random_control(stage1: Stage1 | FinishedRun, stage2: Stage2) -> Stage2 | None:
     """Return the data of the random control; None where stage 2 keeps all samples, or is random itself."""
-    job, origin, kept_ids = stage1.job, stage2.origin, stage2.kept_ids
+    job = stage1.job
+    origin, kept_ids = stage2.origin, stage2.kept_ids
     if kept_ids is None or origin.method in ("random", "noprune"):
         return None
     if not origin.cleaning:  # the method random keeps the same share, and serves all other methods

@@ -30,7 +30,7 @@ Trained = tuple[dict[str, Any], Path]  # the summary and the folder of a trainin
 
 def train_by_plan(stage1: Stage1 | FinishedRun, plan: TrainingPlan, reuse: bool) -> Trained:
     """Train or finish a stage 2. ``reuse``: take a stored one with the same settings, even without ``--resume``."""
-    run_dir, pruning, files = plan.run_dir, plan.record, plan.files
+    run_dir, pruning = plan.run_dir, plan.record
     if plan.is_needless:
         return stage1.summary, stage1.run_dir
     if isinstance(stage1, Stage1):
@@ -39,6 +39,7 @@ def train_by_plan(stage1: Stage1 | FinishedRun, plan: TrainingPlan, reuse: bool)
     config = configure_stage2(stage1, pruning["ratio"], None, plan.course)
     config = dataclasses.replace(config, worker_weights=plan.worker_weights)
     config = folders.decide_on_resume(config, run_dir, pruning, reuse)
+    files = plan.files
     if plan.course.is_continued:
         files = {**files, "start_weights": continuation.format_start(stage1)}
     elif config.start_weights:

@@ -1,4 +1,4 @@
-"""What a pruning, a comparison of methods and a correction store under the rules of format 15.
+"""Pin what a pruning, a comparison of methods and a correction store under the rules of format 15.
 
 python -m tests.pruning.test_pinned_stages    write pinned_stages.json anew
 """

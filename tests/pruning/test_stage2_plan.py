@@ -65,7 +65,7 @@ def test_the_random_control_neither_knows_a_bad_worker_nor_empties_one(stage1):
 
 
 @pytest.mark.slow
-def test_the_costs_of_a_continued_stage_include_all_stages_before_it(tmp_path):
+def test_the_costs_of_a_continued_stage_include_all_stages_before_it(tmp_path, capsys):
     flags = "--pruning_algorithm random --train_ratio 0.5 --no-control".split()
     prune(tmp_path, *flags)
     run = prune(tmp_path, *flags, "--stage2_from", "stage1")
@@ -79,6 +79,8 @@ def test_the_costs_of_a_continued_stage_include_all_stages_before_it(tmp_path):
     start = ["--start_weights", second / "start_weights.safetensors", "--init", "per_worker"]
     with says("--init per_worker has no effect"):
         train(tmp_path, *start, name="started")
+    train(tmp_path, *start[:2], "--no-quiet", name="announced")
+    assert "weights of an earlier stage" in "".join(capsys.readouterr())
 
 
 @pytest.mark.parametrize("epochs, is_worse", [(1, True), (10, False)])

@@ -71,7 +71,9 @@ def list_verdicts(record: SampleRecord, has_marks: bool) -> list[RowChange]:
 def describe_label(data: UserData, source: str, verdict: RowChange | None) -> tuple[str, dict[str, str]]:
     """Return the corrected label of a row, and its other cells on the label. A row that is no sample has no verdict."""
     is_checked = source in data.checked_parts or source in data.unused_checks
-    probability = 1.0 if is_checked else verdict.probability if verdict else None
+    probability = verdict.probability if verdict else None
+    if is_checked:
+        probability = 1.0
     cells = {
         "corrected_probability": "" if probability is None or np.isnan(probability) else f"{probability:.3f}",
         "is_checked": str(is_checked),
