@@ -20,10 +20,7 @@ from decentralized.utils.config.parser import parse
 from decentralized.utils.config.pruning_flags import PruningConfig
 
 DINO, SWIN = "facebook/dinov2-small", "microsoft/swin-tiny-patch4-window7-224"
-CHANGES = {  # to a file of each network
-    DINO: ("preprocessor_config.json", {"size": {"shortest_edge": 56}, "crop_size": {"height": 56, "width": 56}}),
-    SWIN: ("config.json", {"drop_path_rate": 0.0}),  # its own stochastic depth does not follow --seed, and is refused
-}
+SMALL_IMAGES = {"size": {"shortest_edge": 56}, "crop_size": {"height": 56, "width": 56}}  # for DINO
 IMAGES = {DINO: (600, 300), SWIN: (160, 100)}  # to train on, and to test; Swin needs its 224 pixels
 TRAINING = "--dataset_name cifar10_clean --num_workers 2 --epochs 3 --eval_every 1000 --seed 62 --threads 1 --quiet"
 SETTINGS = {
@@ -52,15 +49,15 @@ def main(options: Options) -> Report:
 
 
 def measure_accuracy(run: Path, network: str, setting: str) -> float:
-    """Train a copy of the network with its CHANGES, and return its test accuracy."""
+    """Train a copy of the network, and return its test accuracy."""
     from huggingface_hub import hf_hub_download
 
     copy = run.parent / network
     for name in ("config.json", "model.safetensors", "preprocessor_config.json"):
         hf_hub_download(network, name, local_dir=copy)
-    name, changes = CHANGES[network]
-    path = copy / name
-    path.write_text(json.dumps(json.loads(path.read_bytes()) | changes), encoding="utf-8")
+    if network == DINO:
+        path = copy / "preprocessor_config.json"
+        path.write_text(json.dumps(json.loads(path.read_bytes()) | SMALL_IMAGES), encoding="utf-8")
 
     flags = f"{TRAINING} {SETTINGS[setting]} --pruning_algorithm if --resume".split()
     flags += ["--model", f"hf:{copy}", "--results_dir", str(run.parent), "--run_name", run.name]

@@ -112,6 +112,14 @@ class ProcessedImageClassifier(nn.Module):
         return self.network(pixel_values=self.processor.prepare_images(images)).logits
 
 
+class StochasticDepth(nn.Dropout1d):
+    """Drop a residual branch for whole samples. Unlike torchvision's, it works under vmap."""
+
+    def forward(self, states: Tensor) -> Tensor:
+        """Return the states [B, ...], with those of some samples zeroed in training."""
+        return super().forward(states.flatten(1)[:, None]).view_as(states) if self.training else states
+
+
 class TextClassifier(nn.Module):
     """A classifier of transformers that takes tokens [B, T], filled up with the last one of the vocabulary, and returns
     logits. ``before`` and ``after``: the tokens that the network expects around a text."""

@@ -42,6 +42,7 @@ from decentralized.networks.architectures.hub_wrappers import (
     LanguageModel as LanguageModel,
     PooledClassifier,
     ProcessedImageClassifier,
+    StochasticDepth,
     TextClassifier as TextClassifier,
     freeze_unused as freeze_unused,
     make_head,
@@ -257,7 +258,16 @@ def finish_network(model: nn.Module, shape: Sequence[int]) -> nn.Module:
     """Freeze what a classifier does not use; return the network, for training."""
     if isinstance(model, LanguageModel):
         return model.train()
+    replace_drop_paths(model)
     return freeze_unused(model, torch.zeros(1, *shape, dtype=torch.int64 if len(shape) == 1 else torch.float32))
+
+
+def replace_drop_paths(model: Any) -> None:
+    """Replace the stochastic depth of transformers by one whose draws follow the seed of a run."""
+    for name, layer in list(model.named_modules()):
+        kind = type(layer)
+        if kind.__module__.startswith("transformers.") and kind.__name__.endswith("DropPath") and layer.drop_prob:
+            model.set_submodule(name, StochasticDepth(layer.drop_prob))
 
 
 def warn_of_random_layers(model: Any, source: Source) -> None:

@@ -142,9 +142,9 @@ def build_on_split(
         check_missing_values(config.model, models[0], (samples, test_samples))
     samples, test_samples = apply_loss(config, models[0], samples, test_samples)
     keep_outputs(config, models, task)
-    if is_hub_fine_tuning(vars(config)) and not config.weights:
+    if is_hub_fine_tuning(vars(config)) and not config.weights and inputs_4.dim() == 4:
         for model in models:
-            start_new_head(model, config.optimizer)
+            start_new_head(model, config.optimizer, inputs_4)
     plan = find_continued_blueprint(config) or plan_network(config, sizes_of(config, dataset.vocabulary))
     plan.setdefault("adaptation", plan_adaptation(config, task, samples.shape))
     blueprint = describe_blueprint(config, models[0], plan | {"form": form}, start_of(config.seed), samples.shape)

@@ -1,10 +1,12 @@
 """Give the networks of a run the weights that it starts from, with their LoRA matrices and their classes by name.
 
-Legend: K outputs, F inputs of the last layer.
+Legend: B batch, K outputs, F inputs of the last layer.
 """
 
 from __future__ import annotations
 
+import copy
+import math
 import warnings
 from collections.abc import Mapping, Sequence
 from pathlib import Path
@@ -19,6 +21,7 @@ from decentralized.networks import build_from_blueprint, weight_files
 from decentralized.networks.architectures.states import update_names
 from decentralized.networks.architectures.timm_heads import merge_heads
 from decentralized.networks.fine_tuning import HEAD
+from decentralized.networks.frozen_parts import set_mode
 from decentralized.networks.lora import add_lora
 from decentralized.networks.pretrained import fit_channels
 from decentralized.networks.trial_pass import find_head
@@ -33,7 +36,7 @@ from decentralized.training.core.start_model import (
 )
 from decentralized.training.setup.blueprint import has_longer_texts
 from decentralized.utils.args import Config
-from decentralized.utils.config.network_defaults import HUB_FEATURE_GAIN, is_published
+from decentralized.utils.config.network_defaults import HUB_ADAM_GAIN, HUB_FEATURE_LENGTH, is_published
 from decentralized.utils.errors import name_flag
 from decentralized.utils.process.progress import say_once
 from decentralized.utils.registry import NETWORKS
@@ -144,7 +147,8 @@ def keep_outputs(config: Config, models: Sequence[nn.Module], task: Task) -> Non
             copy_outputs(models, place, published, old, places, task)
 
 
-def start_new_head(model: Any, optimizer: str) -> None:
+@torch.no_grad()
+def start_new_head(model: Any, optimizer: str, inputs_B: Tensor) -> None:
     """Start the new head of a hub's image network at zero, so that no random gradient reaches its published layers.
 
     These bear only a tiny rate. So their last LayerNorm enlarges the features, and the head learns faster than they."""
@@ -152,9 +156,29 @@ def start_new_head(model: Any, optimizer: str) -> None:
         return
     for parameter in find_head(model)[1].parameters():
         nn.init.zeros_(parameter)
-    gain = HUB_FEATURE_GAIN**2 if optimizer in ("adam", "adamw") else HUB_FEATURE_GAIN
-    for parameter in getattr(model.network.base_model, "layernorm", nn.Identity()).parameters():
-        parameter.detach().mul_(gain)
+
+    # Noise gives features about as long as photographs do, and all owners have the same.
+    noise = torch.randn(1, inputs_B.shape[1], 32, 32, generator=torch.Generator().manual_seed(0)).to(inputs_B)
+    length = measure_feature_length(model, noise)
+    gain = max(1, round(HUB_FEATURE_LENGTH / max(length, 1))) * (HUB_ADAM_GAIN if optimizer in ("adam", "adamw") else 1)
+    norms = [layer for layer in model.modules() if isinstance(layer, nn.LayerNorm)]
+    norm = norms[-1] if norms else nn.Identity()
+    published = copy.deepcopy(norm.state_dict())
+    norm.load_state_dict({name: gain * tensor for name, tensor in published.items()})
+    if not math.isclose(measure_feature_length(model, noise), gain * length, rel_tol=0.01):
+        norm.load_state_dict(published)
+        warnings.warn("this network's head learns slowly at the default --lr: try --trainable head", stacklevel=2)
+
+
+@torch.no_grad()
+def measure_feature_length(model: nn.Module, image_1: Tensor) -> float:
+    """Return the Euclidean length of what the head gets for an image, in evaluation mode."""
+    features = []
+    was_training = model.training
+    with find_head(model)[1].register_forward_pre_hook(lambda _, inputs: features.append(inputs[0])):
+        set_mode(model, train=False)(image_1)
+    set_mode(model, train=was_training)
+    return float(features[0].norm())
 
 
 def warn_of_discarded_head() -> None:

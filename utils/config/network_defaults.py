@@ -20,7 +20,8 @@ FINE_TUNING_ADAM = {"lr": 1e-4}
 BATCH_NORM_FAMILIES = re.compile(r"resnet|regnet|mobilenet|mobilevit|efficientnet|levit", re.IGNORECASE)
 HUB_SGD = {"lr": 4e-5, "momentum": 0.6}
 HUB_ADAM = {"lr": 5e-6}
-HUB_FEATURE_GAIN = 8.0  # under SGD, the head learns faster by its square; Adam needs the square itself for that
+HUB_FEATURE_LENGTH = 480  # at which a new head learns at those rates; DINOv2's own is about 60, and Swin's 17
+HUB_ADAM_GAIN = 8  # a head's speed grows with the length under Adam, but with its square under SGD
 # timm's recipes A1 to A3, its default for ResNets, leave larger weights. A step of the same size changes them less.
 # ResNet50 is unstable at the higher rate.
 LARGE_WEIGHTS = re.compile(r"timm:resnet18d?(\.a[123]_in1k)?")

@@ -1,14 +1,19 @@
 """Pretrained networks get fitting sizes and rates in new runs."""
 
 import pytest
+import torch
+from safetensors.torch import load_file
+from torch import nn
 
 from decentralized.networks import head, load_model
 from decentralized.training.setup.adaptation import plan_adaptation
 from decentralized.training.setup.build import build, sizes_of
+from decentralized.training.setup.start_weights import measure_feature_length, start_new_head
 from decentralized.utils.args import Config
-from decentralized.utils.config.network_defaults import HUB_SGD
+from decentralized.utils.config.network_defaults import HUB_FEATURE_LENGTH, HUB_SGD
 from decentralized.utils.config.parser import make_config
-from tests.networks.test_published_networks import publish
+from tests.command import train
+from tests.networks.test_published_networks import SIZES, import_beside_torchvision, publish
 
 
 @pytest.mark.parametrize(
@@ -37,3 +42,35 @@ def test_a_frozen_transformer_of_timm_follows_the_image_size():
 def test_a_resnet_of_the_hub_keeps_the_usual_rate():
     hub = Config.choose_defaults({"model": "hf:microsoft/resnet-50", "trainable": "all"})
     assert hub.get("lr", Config.lr) == Config.lr
+
+def publish_family(folder, kind, **options):
+    publish(folder, "dinov2")  # for its processor
+    kind = getattr(import_beside_torchvision("transformers"), kind)
+    torch.manual_seed(0)
+    kind(kind.config_class(**options)).save_pretrained(folder)
+    return make_config(Config, {"model": f"hf:{folder}", "trainable": "all"})
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("kind, options", [
+    ("SwinModel", {"embed_dim": 32, "depths": [2], "num_heads": [1], "window_size": 2}),
+    ("ConvNextModel", {"num_stages": 1, "hidden_sizes": [8], "depths": [2]}),
+    ("BeitModel", SIZES | {"num_hidden_layers": 2}),
+])  # fmt: skip
+def test_other_families_get_features_of_one_length_and_a_seeded_stochastic_depth(kind, options, tmp_path):
+    config = publish_family(tmp_path / "hub", kind, image_size=16, patch_size=4, drop_path_rate=0.5, **options)
+    job = build(config)
+    length = measure_feature_length(job.model, job.samples.plain(job.train_ids[:1])[0])
+    assert HUB_FEATURE_LENGTH / 3 < length < 3 * HUB_FEATURE_LENGTH
+    flags = "--model", config.model, "--trainable", "all", "--max_rounds", 2, "--engine", "threads"
+    first, second = (train(tmp_path, *flags, name=name) / "model.safetensors" for name in "ab")
+    assert job.model.draws
+    torch.testing.assert_close(load_file(first), load_file(second), rtol=0, atol=0)
+
+
+def test_a_norm_that_does_not_feed_the_head_stays_as_published():
+    model = nn.Sequential(nn.Flatten(), nn.LayerNorm(1024), nn.Tanh(), nn.Linear(1024, 2))
+    model.has_new_head = True
+    with pytest.warns(UserWarning, match="head learns slowly"):
+        start_new_head(model, "sgd", torch.zeros(4, 1, 32, 32))
+    assert model[1].weight.eq(1).all() and model.training
