@@ -131,6 +131,7 @@ def write_node_view(stage1: Stage1, method: str) -> Path:
             table = score_worker_pairs(stage1.run, config.dice_hops, config.dice_rounds, ticks.update).tolist()
     record = {
         "algorithm": stage1.label(method),
+        **describe_formula(config, stage1.label(method)),
         "worker_influence": sums_N.tolist(),
         "doubt": doubt_scores(stage1, method),
         "table": table,

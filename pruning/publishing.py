@@ -19,6 +19,7 @@ from decentralized.utils.process.shell_words import quote_word
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.later_model import locate_new_model
 from decentralized.utils.stored.run_result import Metric
+from decentralized.utils.stored.score_files import name_with_formula
 from decentralized.utils.stored.sentences import (
     WORSE,
     announce_drawing,
@@ -149,7 +150,7 @@ def _draw_extreme_samples(stage1: Stage1, method: str) -> Path:
         samples = sheet_of(job, scores_n[job.train_ids].numpy())
         flipped = set(job.corruption.get("flipped", [])) or None
         doubt = RunFolder(stage1.folder).read_score_doubt(stage1.label(method))
-        plot_contact_sheet(*samples, picture, flipped, path.stem, job.dataset.sources, doubt)
+        plot_contact_sheet(*samples, picture, flipped, name_with_formula(path), job.dataset.sources, doubt)
     return path
 
 

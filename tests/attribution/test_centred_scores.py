@@ -18,6 +18,7 @@ from decentralized.training.scoring.training_draw import draw_training_samples
 from decentralized.utils.config.parser import make_config
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.influence import choose_centring
+from decentralized.utils.stored.score_files import name_with_formula
 from decentralized.visualization.reading.compared_stages import choose_compared_stages
 from tests.command import arguments, load, prune, refused, train
 from tests.runs import digits_job, recorded
@@ -94,6 +95,10 @@ def test_both_formulas_stand_side_by_side(tmp_path, capsys):
         assert "centred DICE" in text and "published DICE" in text
     assert load(run / "comparison_dice_0.7.json")["is_centred"]
     assert "is_centred" not in load(run / "comparison_dice_published_0.7.json")
+    assert [name_with_formula(path) for path in sorted(run.glob("influence/dice*.zarr"))] == [
+        "dice_centred", "dice_published",
+    ]  # fmt: skip
+    assert load(run / "node_view_dice.json")["is_centred"]
     scores = pd.read_csv(run / "scores.csv")
     published = score_samples("dice", open_run(run).run, Options(objective="error"))[scores.id.tolist()]
     assert scores.score_dice_published.tolist() == pytest.approx(published.tolist())

@@ -83,6 +83,7 @@ class NodeView(TypedDict):
     algorithm: str
     bad_workers: Annotated[Ids, Key(default=[])]
     hops: One
+    is_centred: bool | None
     doubt: str | None  # why the scores may be unreliable
     table: Array | None
 

@@ -93,6 +93,12 @@ def strip_digest(name: str) -> str:
     return re.sub("-[0-9a-f]{12}$", "", name)
 
 
+def name_with_formula(path: Path) -> str:
+    """Return the method of stored scores for a title. A run's default formula is not part of their file's name."""
+    is_centred = read_scores(path)["settings"].get("options", {}).get("is_centred")
+    return re.sub("^(dice|delete)(?!_centred)", r"\1_centred", path.stem) if is_centred else path.stem
+
+
 def describe_weights(config: Mapping[str, Any], method: str | None = None) -> dict[str, bool]:
     """Return the entry by which scores, and records made from them, say that they count the weights of the samples:
     nothing where the configuration gives all samples weight 1, and for methods that estimate nothing."""

@@ -66,7 +66,8 @@ def draw_node_view(view: NodeView, topology: Graph, owners: Sequence[str] = ()) 
     largest = float(np.nanmax(np.abs(influence_N), initial=0)) or 1.0
     colour_N4 = SIGNS(Normalize(-largest, largest)(influence_N))
     _bars(bars, influence_N, colour_N4, bad, style.label_workers(workers, owners))
-    title = f"Influence of each worker's data ({style.plain(spell_method(view['algorithm']))})"
+    method = spell_method(view["algorithm"], view.get("is_centred"))
+    title = f"Influence of each worker's data ({style.plain(method)})"
     bars.set_title(f"{title}\n■ corrupted data" if bad else title)
     if table_NN is not None and workers > MOST_DRAWN_WORKERS:
         _heat_map(figure, graph, table_NN, bad)

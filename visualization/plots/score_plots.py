@@ -18,7 +18,7 @@ from matplotlib.figure import Figure
 from matplotlib.ticker import MaxNLocator, PercentFormatter
 
 from decentralized.utils.errors import UsageError
-from decentralized.utils.stored.score_files import read_scores, strip_digest
+from decentralized.utils.stored.score_files import name_with_formula, read_scores, strip_digest
 from decentralized.utils.stored.sentences import spell_method
 from decentralized.visualization.drawing.caveat import add_caveat
 from decentralized.visualization.drawing.style import (
@@ -57,8 +57,8 @@ def draw_run_scores(run: Records, path: Path) -> Figure | None:
         bad_n, kind = np.isin(record["worker"], run.bad["bad_workers"]), "of workers with bad data"
     figure = draw_scores(
         record["scores"], labels_n[ids_n], record["worker"], class_names,
-        method=path.stem, bad_n=bad_n, kind=kind, bad_workers=run.bad["bad_workers"], group=run.shown.group,
-        owners=run.names,
+        method=name_with_formula(path), bad_n=bad_n, kind=kind, bad_workers=run.bad["bad_workers"],
+        group=run.shown.group, owners=run.names,
     )  # fmt: skip
     return add_caveat(figure, run.run_folder.read_score_doubt(strip_digest(path.stem)))
 

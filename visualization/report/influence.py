@@ -11,6 +11,7 @@ import numpy as np
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_files import read_json
 from decentralized.utils.stored.schema import Cause, Explanation
+from decentralized.utils.stored.score_files import name_with_formula
 from decentralized.utils.stored.sentences import (
     REFITS,
     describe_ceiling,
@@ -23,7 +24,7 @@ from decentralized.utils.stored.sentences import (
 from decentralized.visualization.drawing.measures import Measure
 from decentralized.visualization.plots.pruning_plots import prunings
 from decentralized.visualization.reading.run_records import Records
-from decentralized.visualization.reading.sample_scores import load_rows
+from decentralized.visualization.reading.sample_scores import find_scores, load_rows
 from decentralized.visualization.reading.stage_groups import add_progress
 from decentralized.visualization.report.html_page import Cell, Picture, Table, Text, number
 from decentralized.visualization.report.summary import capitalize
@@ -45,9 +46,10 @@ def scores(run: Records, drawn: Sequence[Picture]) -> list[Any]:
         rows = [row for row in load_rows(run.stage, method) if np.isfinite(row.score)]
         rows.sort(key=lambda row: row.score)
         flipped = set(run.bad["flipped"])
+        name = spell_method(name_with_formula(find_scores(run.stage, method)))
         for title, chosen in (
-            (f"Samples with the lowest scores by {spell_method(method)}", rows[:EXTREMES]),
-            (f"Samples with the highest scores by {spell_method(method)}", rows[: -EXTREMES - 1 : -1]),
+            (f"Samples with the lowest scores by {name}", rows[:EXTREMES]),
+            (f"Samples with the highest scores by {name}", rows[: -EXTREMES - 1 : -1]),
         ):
             head = ["sample", "score", "worker", run.shown.group, "source"] + ["text"] * bool(rows and rows[0].text)
             table = [

@@ -212,3 +212,10 @@ def test_a_machine_with_other_data_is_refused(tmp_path):
     assert value == pytest.approx(stage1.summary["test_loss"], rel=0.5)  # that of the validation set
     with pytest.raises(ValueError, match="data, files or settings"):
         done(json.dumps(dataclasses.replace(recipe, run="0" * 64).to_json()))
+
+@pytest.mark.slow
+def test_centred_scores_are_the_same_with_a_cluster(one_worker, tmp_path):
+    flags = *AUDIT, "--methods", "dice", "delete"
+    here = command.load(prune(tmp_path, *flags) / "audit.json")
+    there = command.load(prune(tmp_path, *flags, "--cluster", "local:1", name="far") / "audit.json")
+    assert here["methods"]["dice"]["is_centred"] and here["methods"] == there["methods"]
