@@ -12,22 +12,25 @@ from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.sentences import EQUAL_STEPS, format_share
 from decentralized.visualization.drawing.measures import Measure, read_shown
 from decentralized.visualization.drawing.method_looks import ALL_SAMPLES, Look, style_methods
-from decentralized.visualization.drawing.panel_grid import Names, rename_curves
+from decentralized.visualization.drawing.panel_grid import Names, choose_font_size, rename_curves
 from decentralized.visualization.drawing.paper_figure import ONE_COLUMN
+from decentralized.visualization.drawing.style import plain, styled
 from decentralized.visualization.experiment_results import ALL, Entry, Setting, read_settings
 from decentralized.visualization.plot_utils import Curve, Panel, choose_loss_kind, draw_setting_panels
 from decentralized.visualization.plots.several_runs import load_final
 from decentralized.visualization.plots.share_curves import Level, ShareCurve, SharePanel, draw_share_panels
-from decentralized.visualization.reading.run_names import phrase_flags
+from decentralized.visualization.reading.run_names import name_data_and_network, phrase_flags
 from decentralized.visualization.reading.stage_groups import StageGroup
 
 MOST_PANELS = 24
 
 
+@styled
 def draw_experiment(
-    record_path: Path, kind: str | None = None, width: float = ONE_COLUMN, names: Names = None
+    record_path: Path, kind: str | None = None, width: float = ONE_COLUMN, names: Names = None, has_both: bool = False
 ) -> Figure:
-    """Draw a panel for each row of the table. ``kind``: of the loss; by default the test loss, if it was recorded."""
+    """Draw a panel for each row of the table. ``kind``: of the loss; by default the test loss, if it was recorded.
+    ``has_both``: with the training loss beside it, as in loss.png."""
     settings = read_settings(record_path.parent, RunFolder.read_experiment(record_path))
     looks = {label: look | {"marker": ""} for label, look in style_entries(settings).items()}
     labels = rename_curves(list(looks), names)
@@ -39,14 +42,22 @@ def draw_experiment(
         loss = read_shown(setting.entries[ALL].stages[0]).loss
         best_kind = choose_loss_kind([lines for curve in curves for lines in curve.seeds])
         test_losses = [load_final(group.stages, loss).mean for group in groups.values()] if best_kind != "test" else []
-        title = name_panel(setting.name, setting, selection)
+        title = name_panel(setting.name, setting, selection) if len(rows) > 1 else ""
         panels.append(Panel(title, curves, loss, kind or best_kind, test_losses))
+        if has_both:
+            panels.append(Panel(title, curves, loss, "training", []))
     notes = list_notes(settings, len(rows))
+    if len(rows) == 1:
+        notes = ["; ".join([settings[0].name, *notes])]
     if any(panel.kind in ("validation", "workers") for panel in panels):
         notes.append("validation samples were used for pruning")
     if any(panel.test_losses for panel in panels):
         notes.append("crosses: the final test loss")
-    return draw_setting_panels(panels, width, notes)
+    figure = draw_setting_panels(panels, width, notes, together=2 if has_both else 1)
+    subject = name_data_and_network([entry.stages[0] for setting in settings for entry in setting.entries.values()])
+    figure.suptitle(plain(subject, int(11 * width)), fontsize=choose_font_size(1, width) + 2)
+    figure.set_figheight(figure.get_figheight() + 0.25)
+    return figure
 
 
 def draw_accuracy(record_path: Path, width: float = ONE_COLUMN, names: Names = None) -> Figure:

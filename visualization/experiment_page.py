@@ -43,7 +43,8 @@ def publish_experiment(folder: Path, record: dict[str, Any], has_plots: bool) ->
         if len({setting.share for setting in settings}) > 1:
             figures["accuracy.png"] = draw_accuracy
         for name, draw in figures.items():
-            picture = save(draw(path, width=2 * ONE_COLUMN), locate_beside(path, name))
+            for_screen = {"has_both": True} if draw is draw_experiment else {}
+            picture = save(draw(path, width=2 * ONE_COLUMN, **for_screen), locate_beside(path, name))
             for_paper = save(draw(path), picture.with_suffix(".pdf"))
             lines.append(f"figure: {picture} and {for_paper.name}")
         lines.append(f"report: {write_report(folder)}")

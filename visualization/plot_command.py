@@ -233,6 +233,8 @@ def _redraw_experiment(args: argparse.Namespace, record_path: Path) -> Path:
         raise unknown_name("plot", " ".join(args.plot), ["accuracy", "loss"])
     if args.plot == ["accuracy"]:
         figure = draw_accuracy(record_path, args.width or ONE_COLUMN, args.names)
+    elif not (args.curves or args.out or args.width):
+        figure = draw_experiment(record_path, width=2 * ONE_COLUMN, names=args.names, has_both=True)
     else:
         figure = draw_experiment(record_path, args.curves and args.curves[0], args.width or ONE_COLUMN, args.names)
     if args.height:

@@ -28,9 +28,11 @@ from decentralized.visualization.drawing.curve_ends import magnify_ends
 from decentralized.visualization.drawing.measures import Measure
 from decentralized.visualization.drawing.method_looks import Look
 from decentralized.visualization.drawing.panel_grid import add_panels, finish_panels, share_scales
+from decentralized.visualization.drawing.stage_axis import stretch_stage2
 from decentralized.visualization.drawing.style import Lines, styled
 from decentralized.visualization.plots import several_runs
 from decentralized.visualization.reading import compared_stages
+from decentralized.visualization.reading.run_names import name_data_and_network
 from decentralized.visualization.reading.stage_groups import StageGroup, add_progress, group_stages
 
 if TYPE_CHECKING:
@@ -59,7 +61,9 @@ def draw_both_losses(groups: dict[str, StageGroup], notes: Sequence[str] = ()) -
     """Draw loss.png: the test loss of the stages of one run, and their training loss beside it."""
     held_out = choose_loss_kind([lines for group in groups.values() for lines in group.read_curves()])
     figure = draw_losses(groups, [held_out, "training"], is_one_run=True, notes=notes)
-    figure.suptitle("Loss before and after pruning" if len(groups) > 1 else "Loss over the epochs")
+    title = "Loss before and after pruning" if len(groups) > 1 else "Loss over the epochs"
+    subject = name_data_and_network([group.stages[0] for group in groups.values()])
+    figure.suptitle(f"{title}: {style.plain(subject, 70)}" if subject else title)
     figure.set_size_inches(10, 4.2 + 0.07 * len(groups))
     return figure
 
@@ -140,10 +144,11 @@ def _draw_panel(axes: Axes, curves: Sequence[Curve], loss: Measure, kind: str, l
 
 
 def _scale_panels(figure: Figure, losses: Sequence[Measure], kinds: Sequence[str]) -> None:
-    """Give the panels of one loss the same scale, and magnify the ends of the test losses."""
+    """Give the panels of one loss the same scale. Stretch a short stage 2, or magnify the ends of the test losses."""
     for axes in share_scales(figure.axes, [loss.units for loss in losses]).values():
         style.loss_scale(axes)
     for axes, kind in zip(figure.axes, kinds, strict=True):
+        stretch_stage2(axes)
         if kind == "test":
             magnify_ends(axes)
 
@@ -168,9 +173,10 @@ def _draw_curve(axes: Axes, curve: Curve, key: str, linewidth: float) -> None:
 
 
 @styled
-def draw_setting_panels(panels: Sequence[Panel], width: float, notes: Sequence[str]) -> Figure:
-    """Draw a panel for each setting, with one legend, in a figure of this ``width`` in inches."""
-    figure = add_panels([panel.title for panel in panels], width)
+def draw_setting_panels(panels: Sequence[Panel], width: float, notes: Sequence[str], together: int = 1) -> Figure:
+    """Draw a panel for each setting, with one legend, in a figure of this ``width`` in inches.
+    ``together``: so many panels belong to one setting."""
+    figure = add_panels([panel.title for panel in panels], width, together)
     models = []
     for axes, panel in zip(figure.axes, panels, strict=True):
         for curve, test_loss in zip(panel.curves, panel.test_losses, strict=False):
@@ -181,6 +187,9 @@ def draw_setting_panels(panels: Sequence[Panel], width: float, notes: Sequence[s
     heading = _describe_seeds([curve for panel in panels for curve in panel.curves])
     if len(set(models)) == 1:
         heading = f"{models[0]}: {heading}"
+    elif together > 1:
+        owners = {panel.kind: model for panel, model in zip(panels, models, strict=True)}
+        heading = "; ".join([*(f"{kind}: {model}" for kind, model in owners.items()), heading])
     return finish_panels(figure, [heading, *notes])
 
 

@@ -1,6 +1,7 @@
 """A colour and dashes for each method of pruning, the same in every figure.
 
 Where a figure has several shares of a method, marks name the shares. Where it has several runs, dashes name the runs.
+Controls are grey.
 """
 
 from __future__ import annotations
@@ -9,13 +10,13 @@ import zlib
 from collections.abc import Sequence
 from typing import Any
 
-from decentralized.visualization.drawing.style import BLACK, DASHES, MARKS, METHODS, OTHER, SKY, category
+from decentralized.visualization.drawing.style import BLACK, DASHES, MARKS, METHODS, OTHER, category
 
 Look = dict[str, Any]  # arguments of a line
 
 ALL_SAMPLES: Look = {"color": BLACK, "marker": "o", "linestyle": ":", "zorder": 3}  # visible on other curves
 UNSCORED: dict[str, Look] = {
-    "noprune": {"color": SKY, "marker": "D"},
+    "noprune": {"color": "#B8B8B8", "marker": "D"},
     "drop": OTHER,
     "relabel": {"color": "#8C510A", "marker": "P"},
 }

@@ -5,9 +5,11 @@ from __future__ import annotations
 import math
 import textwrap
 from collections.abc import Hashable, Mapping, Sequence
+from typing import cast
 
 from matplotlib.axes import Axes
 from matplotlib.figure import Figure
+from matplotlib.gridspec import GridSpec
 from matplotlib.lines import Line2D
 
 from decentralized.utils.errors import UsageError, unknown_name
@@ -29,9 +31,10 @@ def choose_font_size(panels: int, width: float) -> int:
     return 9 if width > 5 and width / count_columns(panels, width) > 3 else 7
 
 
-def add_panels(titles: Sequence[str], width: float) -> Figure:
-    """Return a figure of this width in inches, with an empty panel for each title."""
-    columns = count_columns(len(titles), width)
+def add_panels(titles: Sequence[str], width: float, together: int = 1) -> Figure:
+    """Return a figure of this width in inches, with an empty panel for each title. Rows hold whole groups of
+    ``together`` panels."""
+    columns = together * max(1, count_columns(len(titles), width) // together)
     rows = math.ceil(len(titles) / columns)
     figure = Figure(figsize=(width, 0.3 + rows * min(3.4, max(1.6, 0.7 * width / columns))))
     points = choose_font_size(len(titles), width) + 1
@@ -55,7 +58,7 @@ def share_scales(panels: Sequence[Axes], quantities: Sequence[Hashable]) -> dict
 def finish_panels(figure: Figure, notes: Sequence[str]) -> Figure:
     """Remove repeated labels, and add the legend with these lines above it. Return the figure."""
     width = figure.get_figwidth()
-    columns = count_columns(len(figure.axes), width)
+    columns = cast(GridSpec, figure.axes[0].get_gridspec()).ncols
     points = choose_font_size(len(figure.axes), width)
     has_one_quantity = len({axes.get_ylabel() for axes in figure.axes}) == 1
     handles: dict[str, Line2D] = {}

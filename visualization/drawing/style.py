@@ -51,7 +51,7 @@ METHODS = {
     name: {"color": CATEGORIES[k % len(CATEGORIES)], "marker": MARKS[k % len(MARKS)]}
     for k, name in enumerate(name for name in INFLUENCE if name != "random")
 } | {"random": {"color": GREY, "marker": "X", "linestyle": "--"}}
-METHODS["random_scores"] = {"color": "#8C510A", "marker": "*", "linestyle": "-.", "zorder": 2.5}
+METHODS["random_scores"] = {"color": "#595959", "marker": "*", "linestyle": "-.", "zorder": 2.5}
 METHODS["kfac"] = {"color": "#5D3A9B", "marker": "h"}
 OTHER = {"color": ORANGE, "marker": "v"}
 
@@ -132,7 +132,8 @@ def name_log_scales(axes: Axes) -> None:
     """Add to the label of a logarithmic axis that it is one."""
     for axis in axes.xaxis, axes.yaxis:
         label = axis.get_label_text()
-        if axis.get_scale() != "linear" and label and "log scale" not in label and "symlog" not in label:
+        is_logarithmic = axis.get_scale() not in ("linear", "function")
+        if is_logarithmic and label and "log scale" not in label and "symlog" not in label:
             gap = "\n" if axis is axes.yaxis and len(label) > 12 else " "  # a panel may be low
             axis.label.set_text(f"{label},{gap}log scale")
 

@@ -195,14 +195,27 @@ def number_alike(names: Sequence[str], keys: Sequence[Any]) -> list[str]:
     return [f"{name} ({sorted(meant[name]).index(key) + 1})" if len(meant[name]) > 1 else name for name, key in pairs]
 
 
+def name_source(name: str, path: str) -> str:
+    """Return the name of a data set, or that of a user's file or folder."""
+    file = shorten_path(path).strip(".") and shorten_path(path)
+    if is_own(name):
+        name = ", ".join(filter(None, (short(name), file)))
+    return file if file and name in READERS else name
+
+
+def name_data_and_network(stages: Sequence[Path]) -> str:
+    """Return a title such as "resnet18 on cifar10". It omits what these stages do not share."""
+    configs = [RunFolder(stage).read_setup()["config"] or {} for stage in stages]
+    networks = {shorten_path(str(config.get("model") or "")) for config in configs}
+    data = {name_source(str(one.get("dataset_name") or ""), str(one.get("dataset_path") or "")) for one in configs}
+    return " on ".join(filter(None, (names.pop() for names in (networks, data) if len(names) == 1)))
+
+
 def name_data(rows: Sequence[Row]) -> list[str]:
     """Return for each run a name of its data without a path. Different data have different names."""
     numbers, names = number_data(rows), dict[int, str]()
     for number, (name, path) in sorted(zip(numbers, (row.source for row in rows), strict=True)):
-        file = shorten_path(path).strip(".") and shorten_path(path)
-        if is_own(name):
-            name = ", ".join(filter(None, (short(name), file)))
-        names.setdefault(number, file if file and name in READERS else name)
+        names.setdefault(number, name_source(name, path))
     for number in {number for number, row in zip(numbers, rows, strict=True) if row.test_corrections}:
         names[number] += ", corrected"
     return number_alike([names[number] for number in numbers], numbers)
