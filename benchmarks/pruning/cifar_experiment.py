@@ -1,43 +1,50 @@
 """Run README's experiment through main_pruned.py: SqueezeNet on CIFAR-10, pruned by IF, DICE, Delete and kfac.
 
-    python -m benchmarks.pruning.cifar_experiment --images CIFAR --people_labels LABELS    the same command continues
+    python -m benchmarks.pruning.cifar_experiment --images FOLDER    the same command continues
+
+benchmarks/pack_cifar.py fills FOLDER. The setting ring-pairs is then README's command. The judge needs
+pip install ".[pretrained]". A folder of image files works too, with other images and without the judge.
 
 Settings can run side by side. Further flags are those of main_pruned.py. Intervals are over the test images.
 A method's time is its whole command without controls. IF comes first, and the others reuse its label check.
 An interrupted command gets no time.
 
-Legend: t test samples.
+Legend: m training samples, t test samples.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterator
-from functools import partial
 from pathlib import Path
 from typing import Any, NamedTuple
 
 import numpy as np
+import torch
 from scipy.stats import binomtest
 
+from decentralized.benchmarks.cifar_arrays import VAL_FRACTION, register_archives
 from decentralized.benchmarks.common import format_interval
 from decentralized.benchmarks.harness import POSITIVE, FurtherOptions, Report, benchmark, option
 from decentralized.benchmarks.image_subsets import link_subset
-from decentralized.benchmarks.pruning.deep_networks import find_wrong
+from decentralized.benchmarks.pruning.deep_networks import list_true_labels
 from decentralized.benchmarks.stored_results import load_result, time_command
 from decentralized.benchmarks.tables import Table
 from decentralized.pruning.refitted_models import refit_model
+from decentralized.pruning.retraining import train_again
+from decentralized.pruning.stage2.stage2_record import NewLabels, Origin, Stage2
 from decentralized.pruning.stage2.stage_comparison import read_sound_predictions
-from decentralized.training.scoring.stage1 import open_stage1
+from decentralized.training.scoring.stage1 import Stage1, open_finished_run, open_stage1
 from decentralized.utils.config.parser import parse
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.errors import UsageError
 from decentralized.utils.statistics import paired_interval
 from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.run_files import read_json, read_partition
+from decentralized.utils.stored.run_files import read_json, read_labels, read_partition
 from decentralized.utils.stored.sentences import EQUAL_STEPS, is_unchanged
 
-TRAINING = "--model squeezenet_bn --epochs 8 --num_workers 8 --seed 51 --threads 1 --resume --quiet"
+TRAINING = "--model squeezenet_bn --epochs 8 --threads 1 --resume --quiet"
 PAIRS = "--flip_labels 0.2 --flip_kind pairs"
+CORRECTION = "--check_with hf:facebook/dinov2-small --checked_labels val --wrong_labels relabel --stage2_from stage1"
 METHODS = ("if", "dice", "delete", "kfac")
 STAGE1, FULL, REFITTED = "stage 1", "IF, full retraining", "stage 1, refitted"
 
@@ -49,19 +56,21 @@ class Setting(NamedTuple):
     share: str = "auto"
     has_people_labels: bool = False
     has_full_retraining: bool = False
+    has_judge: bool = False
 
 
 SETTINGS = {
     "ring-clean": Setting("--mode ring", "0.7"),
-    "ring-pairs": Setting(f"--mode ring {PAIRS}", has_full_retraining=True),
-    "ring-people": Setting("--mode ring", has_people_labels=True, has_full_retraining=True),
+    "ring-pairs": Setting(f"--mode ring {PAIRS}", has_full_retraining=True, has_judge=True),
+    "ring-people": Setting("--mode ring", has_people_labels=True, has_full_retraining=True, has_judge=True),
     "all-pairs": Setting(f"--mode all {PAIRS}"),
+    "ring-pairs-seed81": Setting(f"--mode ring {PAIRS} --seed 81"),
 }
 
 
 class Options(FurtherOptions):
-    images: str = option("", "folder of CIFAR-10 with train/ and test/")
-    people_labels: str = option("", "CSV file of CIFAR-10N with the columns file and worst_of_three")
+    images: str = option("", "folder with cifar10.npz, or with train/ and test/")
+    people_labels: str = option("", "for image files: a CSV file with the columns file and worst_of_three")
     settings: tuple[str, ...] = option(tuple(SETTINGS), "graphs and labels", names=SETTINGS)
     training_images: int = option(15000, "of all workers together", POSITIVE)
     results_dir: str = option("results/benchmarks/cifar_experiment", "where the trainings and the results are stored")
@@ -73,42 +82,64 @@ def main(options: Options) -> Report:
     options.parse_further(PruningConfig, *TRAINING.split())  # refuses bad flags before any image is linked
     commands = {name: list_training_flags(options, name) for name in options.settings}
     for name, flags in commands.items():
-        seconds = run_commands(Path(options.results_dir, name), SETTINGS[name], flags)
+        steps = list_steps(SETTINGS[name])
+        if not Path(options.images, "cifar10.npz").is_file():
+            steps.pop("judge", None)
+        folder = Path(options.results_dir, name)
+        seconds = {step: run_step(folder, step, [*flags, *words.split()]) for step, words in steps.items()}
         yield Table([name, "accuracy in %", "minus all samples, continued", "kept", "wrong labels", "seconds"])
-        yield from list_rows(flags, seconds)
+        with register_archives():
+            yield from list_rows(flags, seconds)
 
 
 def list_training_flags(options: Options, name: str) -> list[str]:
-    """Link the images of a setting, and return the flags of its stage 1."""
-    setting = SETTINGS[name]
-    if setting.has_people_labels and not options.people_labels:
+    """Return the flags of a setting's stage 1."""
+    places = ["--results_dir", options.results_dir, "--run_name", name]
+    return [*list_data_flags(options, name), *f"{TRAINING} {SETTINGS[name].flags}".split(), *places, *options.further]
+
+
+def list_data_flags(options: Options, name: str) -> list[str]:
+    """Return the flags of a setting's images. Image files are linked into a folder of their own."""
+    has_people_labels = SETTINGS[name].has_people_labels
+    if (archive := Path(options.images, "cifar10.npz")).is_file():
+        dataset = "cifar10n --augment crop_flip" if has_people_labels else f"cifar10 --val_fraction {VAL_FRACTION}"
+        flags = f"--dataset_name {dataset} --max_train {options.training_images}"
+        return ["--dataset_path", str(archive), *flags.split()]
+    if has_people_labels and not options.people_labels:
         raise UsageError(f"the setting {name} needs --people_labels.")
-    labels = options.people_labels if setting.has_people_labels else ""
+    labels = options.people_labels if has_people_labels else ""
     images = link_subset(options.images, Path(options.results_dir), options.training_images, labels, tests=None)
-    places = ["--dataset_path", str(images), "--results_dir", options.results_dir, "--run_name", name]
-    return [*f"{TRAINING} {setting.flags}".split(), *places, *options.further]
+    return ["--dataset_path", str(images), "--seed", "51"]
 
 
-def run_commands(folder: Path, setting: Setting, flags: list[str]) -> dict[str, float | None]:
-    """Run stage 1, each pruning alone, and then the whole experiment, which adds the controls. Return their seconds."""
+def list_steps(setting: Setting) -> dict[str, str]:
+    """Return the flags of stage 1, of each pruning alone, and of the whole experiment, which adds the controls."""
     continued = f"--stage2_from stage1 --train_ratio {setting.share} --pruning_algorithm"
-    commands = {
+    steps = {
         "stage1": "--stage 1 --no-plots",
         **{method: f"{continued} {method} --no-control --no-plots" for method in METHODS},
         "controls": f"{continued} {' '.join(METHODS)}",
     }
     if setting.has_full_retraining:
-        commands["full"] = "--train_ratio auto --pruning_algorithm if --no-control --no-plots"
+        steps["full"] = "--train_ratio auto --pruning_algorithm if --no-control --no-plots"
+    if setting.has_judge:
+        steps["judge"] = f"{CORRECTION} --no-control"
+    return steps
 
-    def run_command(step: str) -> float | None:
+
+def run_step(folder: Path, step: str, flags: list[str]) -> float | None:
+    """Run a command unless it has finished before, and return its seconds."""
+
+    def run_command() -> float | None:
         mark = folder.with_name(f"{folder.name}-{step}.begun")
         is_whole = not mark.exists()
+        mark.parent.mkdir(parents=True, exist_ok=True)
         mark.touch()
-        seconds = time_command("main_pruned", [*flags, *commands[step].split()])
+        seconds = time_command("benchmarks.cifar_command", flags)
         mark.unlink()
         return seconds if is_whole else None
 
-    return {step: load_result(folder, step, partial(run_command, step)) for step in commands}
+    return load_result(folder, step, run_command)
 
 
 def list_trainings(folder: Path) -> dict[str, tuple[Path, str]]:
@@ -123,12 +154,34 @@ def list_trainings(folder: Path) -> dict[str, tuple[Path, str]]:
     return trainings
 
 
+def read_true_labels(stage1: Stage1) -> np.ndarray:
+    """Return the true class [m] of each training image."""
+    path = Path(str(stage1.config.dataset_path))
+    if path.is_dir():
+        return list_true_labels(stage1)
+    with np.load(path, allow_pickle=False) as archive:
+        return archive["y_train"][stage1.job.train_ids.numpy()]
+
+
+def train_on_true_labels(flags: list[str], true_m: np.ndarray) -> Path:
+    """Continue stage 1 as a perfect correction would, unless that is done. Return the training's folder."""
+    run = open_finished_run(parse(PruningConfig, [*flags, "--wrong_labels", "relabel", "--stage2_from", "stage1"], ""))
+    labels = NewLabels(run.job.train_ids, torch.from_numpy(true_m).long())
+    return train_again(run, Stage2(Origin("relabel", 1.0, "true"), None, labels))[1]
+
+
 def list_rows(flags: list[str], seconds: dict[str, float | None]) -> Iterator[list[Any]]:
-    """Yield a row for each training, one for the refit, and one for the time of the controls."""
+    """Yield a row for each training, for the refits and the judge, and for the time of the controls."""
     stage1 = open_stage1(parse(PruningConfig, flags, ""))
     task = stage1.job.dataset.task
-    wrong_ids = stage1.job.train_ids.numpy()[find_wrong(stage1)]
+    ids_m = stage1.job.train_ids.numpy()
+    true_m = read_true_labels(stage1)
     trainings = list_trainings(stage1.folder)
+    correction = None
+    if "judge" in seconds:
+        correction = read_json(next(stage1.folder.glob("comparison_relabel_by_*.json")))
+        trainings["corrected by the judge"] = stage1.folder / correction["runs"]["stage2"][0], "judge"
+        trainings["true labels"] = train_on_true_labels(flags, true_m), ""
     targets_t, control_t = read_sound_predictions(task, trainings[EQUAL_STEPS][0])
 
     def describe_accuracy(predicted_t: np.ndarray) -> list[str]:
@@ -139,11 +192,16 @@ def list_rows(flags: list[str], seconds: dict[str, float | None]) -> Iterator[li
 
     for name, (run_dir, step) in trainings.items():
         kept_ids = np.concatenate(read_partition(run_dir))
+        wrong_ids = ids_m[read_labels(run_dir)[0][ids_m] != true_m]
         accuracy = describe_accuracy(read_sound_predictions(task, run_dir)[1])
         duration = seconds.get(step)
         yield [name, *accuracy, len(kept_ids), int(np.isin(wrong_ids, kept_ids).sum()), duration and round(duration)]
     refit_t = load_result(stage1.folder, "refit", lambda: refit_model(stage1.read_finished_run()).predicted_m.tolist())
     yield [REFITTED, *describe_accuracy(np.array(refit_t)), None, None, None]
+    if correction:
+        refitted = correction["refits"]["stage2"]["test_accuracy"]
+        for name, value in ("corrected and refitted", refitted), ("the judge itself", correction["judge_accuracy"]):
+            yield [name, f"{100 * value:.1f}", None, None, None, None]
     yield ["controls and plots", None, None, None, None, seconds["controls"] and round(seconds["controls"])]
 
 

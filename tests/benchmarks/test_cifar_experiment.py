@@ -1,11 +1,19 @@
 """README's benchmark, on tiny images."""
 
+import re
+
 import numpy as np
 import pytest
+import torch
 from PIL import Image
 
 from decentralized import main_pruned
+from decentralized.benchmarks import cifar_arrays, pack_cifar
 from decentralized.benchmarks.pruning import cifar_experiment
+from tests import ROOT
+from tests.command import refused
+from tests.networks.test_published_networks import publish
+from tests.training import test_published_pairs as published
 
 
 @pytest.mark.slow
@@ -32,3 +40,55 @@ def test_each_training_gets_a_row_and_only_unused_true_labels_validate(tmp_path,
 
     monkeypatch.setattr(cifar_experiment, "time_command", None)
     assert cifar_experiment.main(words) == 0 and capsys.readouterr().out == table
+
+@pytest.fixture
+def packed(tmp_path, monkeypatch):
+    """Return a folder with an imitation of both downloads, and with what pack_cifar makes of them."""
+    from decentralized.utils.torchvision_shim import torchvision
+
+    def draw_images(part):
+        labels = np.arange(1000 if part == "train" else 50) % 10
+        noise = np.random.default_rng(len(labels)).integers(100, size=(len(labels), 3072))
+        return (noise + 150 * (np.arange(3072) // 308 == labels[:, None])).astype("uint8"), labels
+
+    monkeypatch.setattr(published, "draw_images", draw_images)
+    (tmp_path / "cifar10").mkdir()
+    published.write_cifar(tmp_path / "cifar10", torchvision.datasets.CIFAR10, monkeypatch)
+    true = draw_images("train")[1]
+    torch.save({"clean_label": true, "worse_label": (true + 1) % 10}, tmp_path / "CIFAR-10_human.pt")
+    assert pack_cifar.main(["--cifar", tmp_path]) == 0
+    return tmp_path
+
+
+@pytest.mark.slow
+def test_only_the_validation_images_of_cifar10n_keep_their_true_labels(packed, capsys):
+    arrays = cifar_arrays.read_worst_labels(packed / "cifar10.npz", None)
+    assert arrays.val_n.sum() == 10 and torch.equal(arrays.targets_n == torch.arange(1000) % 10, arrays.val_n)
+    capsys.readouterr()
+    (packed / "CIFAR-10_human.pt").write_text("<html>")
+    assert "as a raw file" in refused(capsys, pack_cifar.main(["--cifar", packed]))
+
+
+@pytest.mark.slow
+def test_the_first_setting_gives_the_table_of_readmes_command(packed, monkeypatch, capsys):
+    def run_here(_, flags):
+        with cifar_arrays.register_archives():
+            assert main_pruned.main(flags) == 0
+
+    publish(packed / "tiny", "dinov2")
+    correction = cifar_experiment.CORRECTION.replace("facebook/dinov2-small", str(packed / "tiny"))
+    monkeypatch.setattr(cifar_experiment, "CORRECTION", correction)
+    monkeypatch.setattr(cifar_experiment, "time_command", run_here)
+    smaller = "--max_train 400 --val_fraction 0.2 --image_size 8 --model mlp --batch_size 16 --no-plots".split()
+    smaller += ["--results_dir", packed / "results"]
+    assert cifar_experiment.main(["--images", packed, "--settings", "ring-pairs", *smaller]) == 0
+    rows = {row[0]: row[1:] for row in (line[2:-2].split(" | ") for line in capsys.readouterr().out.splitlines())}
+    assert rows["stage 1"][2:4] == ["400", "80"] and rows["true labels"][2:4] == ["400", "0"]
+    assert {"corrected by the judge", "the judge itself"} <= set(rows)
+
+    [command] = re.findall(r"main_pruned.py (--dataset_name cifar10 .*)", (ROOT / "README.md").read_text())
+    places = "--dataset_path", packed / "cifar10", "--run_name", "own"
+    assert main_pruned.main([*command.split(), *smaller, *places]) == 0
+    for file in "table.csv", "scores.csv":
+        ours, own = ((packed / "results" / run / "experiment" / file).read_text() for run in ("ring-pairs", "own"))
+        assert ours == own
