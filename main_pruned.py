@@ -1,11 +1,10 @@
 # This script runs the two stages. Read next: utils/influence.py, which scores. The text below is also its --help.
 """Train N workers without a server (stage 1), score each training sample, keep a share of the samples, retrain (stage
-2) and compare. A positive score means that the sample lowers the expected error on the validation samples, or their
-loss for data without classes.
+2) and compare. A positive score means that the sample helps on the validation set.
 
     python main_pruned.py --pruning_algorithm if --train_ratio auto  remove what harms
     python main_pruned.py --pruning_algorithm if dice delete         compare methods
-    python main_pruned.py --wrong_labels drop                        drop wrong labels
+    python main_pruned.py --wrong_labels relabel                     correct wrong labels
     python main_pruned.py --audit                                    test the scores
     python -m visualization.plot_utils results/NAME --loss           plot the saved loss curves
 

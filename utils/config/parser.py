@@ -49,7 +49,7 @@ SCRIPTS = ("Config", "PruningConfig", "PruningCommand")  # the configurations of
 OVERVIEW = {  # what their --help shows, as far as a script has these flags
     "the experiment": "pruning_algorithm train_ratio selection stage stage2_from dataset_name dataset_path download "
     "model num_workers mode alpha epochs seeds explain",
-    "other data and training": "label_column checked_labels image_size batch_size lr protocol device",
+    "other data and training": "label_column checked_labels check_with image_size batch_size lr protocol device",
     "the run's folder": "results_dir run_name stage1_dir resume overwrite plots",
 }
 LONG_LIST = 8  # so many choices are printed only for the first flag that takes them

@@ -144,8 +144,8 @@ CHECKS_LABELS = When(
     "no labels are checked here (add --wrong_labels relabel)",
 )
 CHECK_WITH = (
-    "a frozen pretrained network that judges the labels of images instead of stage 1: hf:NAME or timm:NAME, such as "
-    "hf:facebook/dinov2-small. Beside it, a finished run accepts an added --checked_labels val"
+    "a frozen pretrained network that judges the labels of images. It replaces stage 1 in that, and is hf:NAME or "
+    "timm:NAME, such as hf:facebook/dinov2-small. Beside it, a finished run accepts an added --checked_labels val"
 )
 UNAUDITED = When(lambda c: not c.audit, "--audit includes it")
 AUDITED = When(lambda c: c.audit, "it needs --audit")
