@@ -8,7 +8,6 @@ https://github.com/UCSC-REAL/cifar-10-100n (CIFAR-N, Wei et al. 2022, CC BY-NC 4
 
 from __future__ import annotations
 
-import pickle
 from pathlib import Path
 from typing import Any
 
@@ -55,7 +54,7 @@ def read_labels(path: Path) -> dict[str, Any]:
     try:
         with torch.serialization.safe_globals(admitted):
             return torch.load(path, weights_only=True)
-    except (pickle.UnpicklingError, RuntimeError, EOFError) as error:
+    except Exception as error:  # a damaged file can raise anything
         raise UsageError(f"{path} is not a file of CIFAR-N: download it again, as a raw file.") from error
 
 

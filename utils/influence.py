@@ -446,7 +446,7 @@ DELETE = Method(
 #
 # If L is the loss, beta is 1. The error needs two further changes, since it weights a sample by p(label):
 #
-# 4. It all but overlooks a class that wrong labels have displaced. So a class that lags behind the others counts more.
+# 4. It all but overlooks a class that the model mistakes for another. So a class with a low p(label) counts more.
 # 5. It swings less than the loss. So beta is half of the validation samples' mean weight. Subtracting the gradient of
 #    the training error instead would hide wrong labels.
 #

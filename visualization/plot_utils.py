@@ -28,7 +28,7 @@ from decentralized.visualization.drawing.curve_ends import magnify_ends
 from decentralized.visualization.drawing.measures import Measure
 from decentralized.visualization.drawing.method_looks import Look
 from decentralized.visualization.drawing.panel_grid import add_panels, finish_panels, share_scales
-from decentralized.visualization.drawing.stage_axis import stretch_stage2
+from decentralized.visualization.drawing.stage_axis import explain_stage2, stretch_stage2
 from decentralized.visualization.drawing.style import Lines, styled
 from decentralized.visualization.plots import several_runs
 from decentralized.visualization.reading import compared_stages
@@ -110,7 +110,7 @@ def draw_loss_curves(curves: Sequence[Curve], loss: Measure, kinds: Sequence[str
     else:
         for axes, model in zip(panels, models, strict=True):
             axes.set_title(model.capitalize())
-    title = "\n".join([heading, *notes])
+    title = "\n".join([heading, *notes, *explain_stage2(figure.axes)])
     handles, labels = panels[0].get_legend_handles_labels()
     longest = max((len(line) for label in labels for line in label.splitlines()), default=0)
     columns = max(1, LETTERS_A_PANEL * len(kinds) // (longest + 8))
@@ -190,7 +190,7 @@ def draw_setting_panels(panels: Sequence[Panel], width: float, notes: Sequence[s
     elif together > 1:
         owners = {panel.kind: model for panel, model in zip(panels, models, strict=True)}
         heading = "; ".join([*(f"{kind}: {model}" for kind, model in owners.items()), heading])
-    return finish_panels(figure, [heading, *notes])
+    return finish_panels(figure, [heading, *notes, *explain_stage2(figure.axes)])
 
 
 def draw_stage_losses(

@@ -71,7 +71,7 @@ SETTINGS = {
 class Options(FurtherOptions):
     images: str = option("", "folder with cifar10.npz, or with train/ and test/")
     people_labels: str = option("", "for image files: a CSV file with the columns file and worst_of_three")
-    settings: tuple[str, ...] = option(tuple(SETTINGS), "graphs and labels", names=SETTINGS)
+    settings: tuple[str, ...] = option(tuple(SETTINGS)[:-1], "graphs and labels, or a second seed", names=SETTINGS)
     training_images: int = option(15000, "of all workers together", POSITIVE)
     results_dir: str = option("results/benchmarks/cifar_experiment", "where the trainings and the results are stored")
 

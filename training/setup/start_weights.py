@@ -167,7 +167,7 @@ def start_new_head(model: Any, optimizer: str, inputs_B: Tensor) -> None:
     norm.load_state_dict({name: gain * tensor for name, tensor in published.items()})
     if not math.isclose(measure_feature_length(model, noise), gain * length, rel_tol=0.01):
         norm.load_state_dict(published)
-        warnings.warn("this network's head learns slowly at the default --lr: try --trainable head", stacklevel=2)
+        warnings.warn("at a small --lr, this network's head learns slowly: try --trainable head", stacklevel=2)
 
 
 @torch.no_grad()

@@ -144,7 +144,7 @@ CHECKS_LABELS = When(
     "no labels are checked here (add --wrong_labels relabel)",
 )
 CHECK_WITH = (
-    "a frozen pretrained network that judges the labels of images. It replaces stage 1 in that, and is hf:NAME or "
+    "a pretrained judge of the labels of images. This frozen network takes the place of stage 1: hf:NAME or "
     "timm:NAME, such as hf:facebook/dinov2-small. Beside it, a finished run accepts an added --checked_labels val"
 )
 UNAUDITED = When(lambda c: not c.audit, "--audit includes it")

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from functools import partial
 
 import numpy as np
@@ -31,7 +32,13 @@ def stretch_stage2(axes: Axes) -> None:
     for low, high in (0, start), (start, end):
         ticks += [tick for tick in locator.tick_values(low, high) if 0.3 < (tick - low) / (high - low) < 0.7]
     axes.set_xticks(sorted(ticks), [f"{round(tick, 2):g}" for tick in sorted(ticks)])
-    axes.set_xlabel("epoch (stage 2 is stretched)")
+
+
+def explain_stage2(panels: Sequence[Axes]) -> list[str]:
+    """Return the notes for a legend, if a panel is stretched."""
+    if any(axes.get_xscale() == "function" for axes in panels):
+        return ["stage 2 is stretched; it first forgets a little, on purpose"]
+    return []
 
 
 def stretch_epochs(start: float, factor: float, epochs: ArrayLike) -> np.ndarray:

@@ -17,6 +17,7 @@ from decentralized.utils.user_code import is_own, short
 from decentralized.visualization.reading import varied_settings
 from decentralized.visualization.reading.run_rows import Row, number_data, read_row
 
+OBJECT_DIGEST = re.compile(r"-[0-9a-f]{6}$")  # ends the name of a program's network or arrays
 READERS = ("imagefolder", "audiofolder", "timeseries", "text", "table")  # they say what kind of data, not which
 PATHS = {  # settings that may name a file or a folder
     flag.name for flag in dataclasses.fields(PruningConfig) if re.search("FILE|FOLDER", flag.metadata["metavar"] or "")
@@ -208,7 +209,8 @@ def name_data_and_network(stages: Sequence[Path]) -> str:
     configs = [RunFolder(stage).read_setup()["config"] or {} for stage in stages]
     networks = {shorten_path(str(config.get("model") or "")) for config in configs}
     data = {name_source(str(one.get("dataset_name") or ""), str(one.get("dataset_path") or "")) for one in configs}
-    return " on ".join(filter(None, (names.pop() for names in (networks, data) if len(names) == 1)))
+    shared = [OBJECT_DIGEST.sub("", names.pop()) for names in (networks, data) if len(names) == 1]
+    return " on ".join(name for name in shared if name not in ("", "data"))
 
 
 def name_data(rows: Sequence[Row]) -> list[str]:

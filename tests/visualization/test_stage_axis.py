@@ -1,0 +1,49 @@
+"""The loss figure of a continued stage 2."""
+
+import numpy as np
+import pytest
+from matplotlib.colors import to_rgb
+from sklearn.datasets import load_digits
+from torch import nn
+
+import decentralized as dl
+from decentralized.visualization.drawing.measures import Shown
+from decentralized.visualization.experiment_figures import draw_experiment
+from decentralized.visualization.plot_utils import TEST_LOSS, Curve, draw_loss_curves
+from tests.command import prune
+
+
+def locate_epoch(axes, epoch):
+    return (axes.transData - axes.transAxes).transform((epoch, 1))[0]
+
+
+def make_curve(first, last):
+    lines = [{"round": k, "epoch": epoch, TEST_LOSS: 1.0} for k, epoch in enumerate(np.linspace(first, last, 4))]
+    return Curve("a stage", [lines], {"color": "black"})
+
+
+@pytest.mark.parametrize("first, last, is_stretched", [(8, 10, True), (8, 8.25, True), (0, 2, False), (8, 24, False)])
+def test_only_a_short_continued_stage_is_stretched(first, last, is_stretched):
+    figure = draw_loss_curves([make_curve(0, 8), make_curve(first, last)], Shown().loss, ["test"])
+    [axes] = figure.axes
+    assert (abs(locate_epoch(axes, 8) - 0.5) < 0.01) == is_stretched and axes.get_xlabel() == "epoch"
+    assert ("stretched" in figure.legends[0].get_title().get_text()) == is_stretched
+
+
+@pytest.mark.slow
+def test_an_experiment_shows_both_losses_with_grey_controls(tmp_path):
+    flags = "--pruning_algorithm if dice --train_ratio 0.7 --epochs 4 --stage2_from stage1 --stage2_epochs 1"
+    figure = draw_experiment(prune(tmp_path, *flags.split()) / "experiment/experiment.json", width=6.8, has_both=True)
+    assert figure.get_suptitle() == "mlp on digits"
+    assert [axes.get_ylabel().split()[0] for axes in figure.axes] == ["test", "training"]
+    for axes in figure.axes:
+        coloured = [line.get_label() for line in axes.lines if len(set(to_rgb(line.get_color()))) > 1]
+        assert coloured == ["IF", "centred DICE"] and len(axes.lines) == 6
+        assert locate_epoch(axes, 4) == pytest.approx(0.5)
+
+
+@pytest.mark.slow
+def test_the_title_has_no_digests_of_a_programs_objects(tmp_path):
+    flags = {"methods": ["if"], "keep": [0.7], "workers": 2, "epochs": 1, "max_train": 200, "results_dir": tmp_path}
+    experiment = dl.experiment(load_digits(return_X_y=True), model=nn.Sequential(nn.Linear(64, 10)), **flags)
+    assert experiment.plot("loss").get_suptitle() == "Sequential"
