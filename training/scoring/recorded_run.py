@@ -450,8 +450,9 @@ class RecordedRun:
 
     def predict_validation(self, row_1D: Tensor) -> tuple[Tensor, Tensor]:
         """Return a classifier's probabilities [v, C] for the validation samples, and their labels [v], on the CPU."""
-        outputs_vC = compute_outputs(self.job.engine, row_1D, self.judges, self.val_ids)[0]
-        return outputs_vC.cpu().double().softmax(1), self.judges.targets_n.cpu()[self.val_ids]
+        ids_v = self.job.val_ids  # also within a fold, so that the scores of the folds add up to those of all
+        outputs_vC = compute_outputs(self.job.engine, row_1D, self.judges, ids_v)[0]
+        return outputs_vC.cpu().double().softmax(1), self.judges.targets_n.cpu()[ids_v]
 
     def weigh_classes(self, weights_C: Tensor | None) -> contextlib.AbstractContextManager[None]:
         """Within it the classes have these further weights in the objective."""
