@@ -22,7 +22,7 @@ from decentralized.utils.config.pruning_flags import PruningConfig
 DINO, SWIN = "facebook/dinov2-small", "microsoft/swin-tiny-patch4-window7-224"
 SMALL_IMAGES = {"size": {"shortest_edge": 56}, "crop_size": {"height": 56, "width": 56}}  # for DINO
 IMAGES = {DINO: (600, 300), SWIN: (160, 100)}  # to train on, and to test; Swin needs its 224 pixels
-TRAINING = "--dataset_name cifar10_clean --num_workers 2 --epochs 3 --eval_every 1000 --seed 62 --threads 1 --quiet"
+TRAINING = "--num_workers 2 --epochs 3 --eval_every 1000 --seed 62 --threads 1 --quiet"
 SETTINGS = {
     "frozen": "--trainable head",
     "SGD": "--trainable all",
@@ -41,14 +41,15 @@ def main(options: Options) -> Report:
     folder = Path(options.results_dir)
     yield Table(["network", "training", "accuracy in %"])
     for network, (trained, tested) in IMAGES.items():
-        register_images(options.cifar, "cifar10_clean", range(20_000, 20_000 + trained), range(-tested, 0), checked=10)
+        data = f"cifar10_first{trained}"  # a process remembers a data set by its name
+        register_images(options.cifar, data, range(20_000, 20_000 + trained), range(-tested, 0), checked=10)
         for setting in SETTINGS:
             name = f"{Path(network).name} {setting}".replace(" ", "_")
-            accuracy = load_result(folder, name, partial(measure_accuracy, folder / name, network, setting))
+            accuracy = load_result(folder, name, partial(measure_accuracy, folder / name, network, setting, data))
             yield [network, setting, f"{100 * accuracy:.1f}"]
 
 
-def measure_accuracy(run: Path, network: str, setting: str) -> float:
+def measure_accuracy(run: Path, network: str, setting: str, data: str) -> float:
     """Train a copy of the network, and return its test accuracy."""
     from huggingface_hub import hf_hub_download
 
@@ -59,7 +60,7 @@ def measure_accuracy(run: Path, network: str, setting: str) -> float:
         path = copy / "preprocessor_config.json"
         path.write_text(json.dumps(json.loads(path.read_bytes()) | SMALL_IMAGES), encoding="utf-8")
 
-    flags = f"{TRAINING} {SETTINGS[setting]} --pruning_algorithm if --resume".split()
+    flags = f"{TRAINING} {SETTINGS[setting]} --dataset_name {data} --pruning_algorithm if --resume".split()
     flags += ["--model", f"hf:{copy}", "--results_dir", str(run.parent), "--run_name", run.name]
     return open_finished_run(parse(PruningConfig, flags, "")).summary["test_accuracy"]
 
