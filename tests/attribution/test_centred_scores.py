@@ -86,6 +86,24 @@ def test_a_plain_run_is_not_replayed_unless_its_models_are_missing(tmp_path):
             torch.testing.assert_close(again, expected, rtol=0, atol=tolerance)
 
 
+@pytest.mark.parametrize("method", ["dice", "delete"])
+def test_an_interrupted_scoring_ends_with_the_same_scores(tmp_path, method):
+    stage = train(tmp_path, "--epochs", 4)
+    expected = open_run(stage, threads=1).scores(method)[0]
+    shutil.rmtree(stage.parent / "influence")
+    training_gradient = RecordedRun.training_gradient
+
+    def stop_at_second_draw(run, row, size, key):
+        if key == 1:
+            raise KeyboardInterrupt
+        return training_gradient(run, row, size, key)
+
+    with pytest.MonkeyPatch.context() as patch, pytest.raises(KeyboardInterrupt):
+        patch.setattr(RecordedRun, "training_gradient", stop_at_second_draw)
+        open_run(stage, threads=1).scores(method)
+    assert torch.equal(open_run(stage, threads=1).scores(method)[0], expected)
+
+
 @pytest.mark.slow
 def test_both_formulas_stand_side_by_side(tmp_path, capsys):
     flags = "--pruning_algorithm dice --train_ratio 0.7 --no-control".split()
