@@ -61,7 +61,8 @@ def draw_both_losses(groups: dict[str, StageGroup], notes: Sequence[str] = ()) -
     """Draw loss.png: the test loss of the stages of one run, and their training loss beside it."""
     held_out = choose_loss_kind([lines for group in groups.values() for lines in group.read_curves()])
     figure = draw_losses(groups, [held_out, "training"], is_one_run=True, notes=notes)
-    title = "Loss before and after pruning" if len(groups) > 1 else "Loss over the epochs"
+    change = _name_change([compared_stages.read_pruning(group).get("algorithm") for group in groups.values()])
+    title = f"Loss before and after {change}" if len(groups) > 1 else "Loss over the epochs"
     subject = name_data_and_network([group.stages[0] for group in groups.values()])
     figure.suptitle(f"{title}: {style.plain(subject, 70)}" if subject else title)
     figure.set_size_inches(10, 4.2 + 0.07 * len(groups))
@@ -91,7 +92,7 @@ def draw_losses(
         if best_kind != "test" and np.isfinite(final := several_runs.load_final(group.averaged, loss).mean):
             name += f", final test loss {final:.3g}"
         label = add_progress(style.wrap_name(name, several_runs.LONGEST_ENTRY), "; ".join(filter(None, remarks)))
-        curves.append(Curve(label, seeds, look))
+        curves.append(Curve(label, seeds, look, compared_stages.read_pruning(group).get("algorithm")))
     if set(kinds) - {"training", "test"} and any(map(several_runs.was_pruned, stages)):
         notes = ["validation samples were used for pruning", *notes]
     return draw_loss_curves(curves, loss, kinds, notes)
@@ -135,12 +136,17 @@ def _draw_panel(axes: Axes, curves: Sequence[Curve], loss: Measure, kind: str, l
         model = "workers' own models"
     for curve in curves:
         _draw_curve(axes, curve, key, linewidth)
-    style.mark_pruning(axes, runs)
+    style.mark_pruning(axes, runs, _name_change([curve.algorithm for curve in curves]))
     samples = "validation" if kind == "workers" else kind
     axes.set(xlabel="epoch", ylabel=textwrap.fill(f"{samples} loss{loss.units}", LONGEST_LINE))
     style.round_ticks(axes)
     style.note_if_empty(axes)
     return model
+
+
+def _name_change(algorithms: Sequence[str | None]) -> str:
+    """Return what was done to the data between the stages."""
+    return "correcting" if set(algorithms) - {None, "noprune"} == {"relabel"} else style.PRUNING
 
 
 def _scale_panels(figure: Figure, losses: Sequence[Measure], kinds: Sequence[str]) -> None:
@@ -216,6 +222,7 @@ class Curve:
     label: str
     seeds: Sequence[Lines]
     look: Look
+    algorithm: str | None = None  # of a stage 2
 
 
 @dataclass(frozen=True)

@@ -9,7 +9,7 @@ from torch import nn
 import decentralized as dl
 from decentralized.visualization.drawing.measures import Shown
 from decentralized.visualization.experiment_figures import draw_experiment
-from decentralized.visualization.plot_utils import TEST_LOSS, Curve, draw_loss_curves
+from decentralized.visualization.plot_utils import TEST_LOSS, Curve, draw_loss_curves, draw_stage_losses
 from tests.command import prune
 
 
@@ -47,3 +47,12 @@ def test_the_title_has_no_digests_of_a_programs_objects(tmp_path):
     flags = {"methods": ["if"], "keep": [0.7], "workers": 2, "epochs": 1, "max_train": 200, "results_dir": tmp_path}
     experiment = dl.experiment(load_digits(return_X_y=True), model=nn.Sequential(nn.Linear(64, 10)), **flags)
     assert experiment.plot("loss").get_suptitle() == "Sequential"
+
+
+@pytest.mark.slow
+def test_a_correction_is_not_called_a_pruning(tmp_path):
+    for flags, change in ("--wrong_labels relabel", "correcting"), ("--pruning_algorithm if", "pruning"):
+        run = prune(tmp_path, *f"{flags} --flip_labels 0.2 --epochs 8 --stage2_from stage1".split())
+        figure = draw_stage_losses(run, has_both=True)
+        assert figure.get_suptitle() == f"Loss before and after {change}: mlp on digits"
+        assert [text.get_text().strip() for text in figure.axes[0].texts] == [change]

@@ -309,7 +309,7 @@ def describe_check(check: SampleRecord) -> list[str]:
     if check.conflicts:
         lines.append(describe_conflicts(check))
     elif called:
-        first = f"the first {called:,} samples are" if called > 1 else "the first sample is"
+        first = f"the {called:,} most suspicious labels are" if called > 1 else "the most suspicious label is"
         lines.append(f"{first} probably wrong, and another label is suggested")
     if check.wrong_counts:
         lines.append(describe_wrong_counts(check.wrong_counts))

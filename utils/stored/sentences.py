@@ -583,10 +583,11 @@ def _join_verdicts(record: Mapping[str, Any], smaller: Mapping[str, Any], metric
 def _tabulate_stages(record: Mapping[str, Any], metric: Metric) -> list[list[str]]:
     """Return the name, the samples, the test result and the test loss of each training of a comparison."""
     samples, kept = (f"{count:,}" for count in record["saved"]["samples"]) if "saved" in record else ("", "")
+    share = "" if record["algorithm"] == "relabel" else f", {_name_share(record)}"
     stages = {
         "stage1": ("all samples", samples),
         "equal_steps": (EQUAL_STEPS, samples),
-        "stage2": (f"{name_pruning({**record, 'judge': None})}, {_name_share(record)}", kept),
+        "stage2": (name_pruning({**record, "judge": None}) + share, kept),
         "control": (f"random, {_name_share(record)}", kept),
     }
 

@@ -253,7 +253,7 @@ def worker_lines(axes: Axes, lines: Lines, x: str, key: str, label: str = "") ->
     axes.autoscale_view()
 
 
-def mark_pruning(axes: Axes, runs: Sequence[Lines]) -> None:
+def mark_pruning(axes: Axes, runs: Sequence[Lines], name: str = PRUNING) -> None:
     """Mark the epochs at which stages continue from an earlier one: their round 0 lies there."""
     starts = {lines[0].get("epoch") for lines in runs if lines and lines[0].get("round") == 0}
     left_edge = min((lines[0].get("epoch") or 0 for lines in runs if lines), default=0)
@@ -263,7 +263,7 @@ def mark_pruning(axes: Axes, runs: Sequence[Lines]) -> None:
             LineCollection([[(epoch, 0), (epoch, 1)]], transform=along_x, colors=GREY, linewidths=0.8, gid=PRUNING),
             autolim=False,
         )
-        axes.text(epoch, 0.98, f"{PRUNING} ", transform=along_x, ha="right", va="top", color=GREY, fontsize=9)
+        axes.text(epoch, 0.98, f"{name} ", transform=along_x, ha="right", va="top", color=GREY, fontsize=9)
 
 
 def loss_scale(axes: Axes) -> None:
