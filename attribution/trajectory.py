@@ -216,11 +216,5 @@ class StoredTrajectory(Trajectory, Protocol):
     def read_late_models(self, count: int, target: str) -> Iterator[Tensor]:
         """Yield the last models [1, D] that a run keeps, or those of worker K. Missing ones are replayed."""
 
-    def predict_validation(self, row_1D: Tensor) -> tuple[Tensor, Tensor]:
-        """Return a classifier's probabilities [v, C] for the validation samples, and their labels [v], on the CPU."""
-
-    def weigh_classes(self, weights_C: Tensor | None) -> AbstractContextManager[None]:
-        """Within it the classes have these further weights in the objective."""
-
     def training_gradient(self, row_1D: Tensor, size: int, key: int) -> Tensor:
         """Estimate the gradient [1, D] of all workers' training loss, from so many samples that ``key`` draws."""

@@ -431,7 +431,7 @@ DELETE = Method(
 
 # ---- centred DICE and Delete: our formulas ---------------------------------------------------------------------------
 #
-#     c(x) = grad L(x) - beta grad (training loss of all workers)(x)
+#     c(x) = grad L(x) - beta grad (training loss of all workers)(x)     beta: 1 if L is the loss, 0.1 for the error
 #     DICE:    score_i = (w_i / n_j) R <q_j c(x_j) + sum_k q_k W[k, j] c(x_k), grad loss_i(x_j)>   x_k: the final models
 #     Delete:  score_i = (w_i / (N n_j)) R mean over x of <c(x), grad loss_i(x)>                 x: late averaged models
 #
@@ -444,47 +444,22 @@ DELETE = Method(
 # 3. These are models that every run stores, so nothing is replayed. DICE takes the workers' final models for both
 #    x^t and x^{t+1}, and the last round's W. Delete takes both gradients at the averaged model.
 #
-# If L is the loss, beta is 1. The error needs two further changes, since it weights a sample by p(label):
-#
-# 4. It all but overlooks a class that the model mistakes for another. So a class with a low p(label) counts more.
-# 5. It swings less than the loss. So beta is half of the validation samples' mean weight. Subtracting the gradient of
-#    the training error instead would hide wrong labels.
-#
 # Point 2 brings most of the gain if the rate decays (docs/measurements/influence-results.md). Single predictions, real
 # owners and payments keep the published formulas. So does a method whose hops, rounds or checkpoints a flag changes.
 
-LAGGING = 0.8  # of the median class's mean p(label); a class below that is weighted up to it
-LARGEST_WEIGHT = 5.0  # a class may also lag because its few validation labels are wrong
+# beta. The error swings less than the loss. Subtracting the gradient of the training error instead hides wrong labels.
+CENTRING = {"loss": 1.0, "error": 0.1}
 LATE_MODELS = 4  # after 39, 56, 77 and 100 % of the rounds
 DRAWN_FOR_ONE, DRAWN_FOR_EACH = 1000, 250  # training samples for a single model, and for each worker's
 
 
-class Centring(NamedTuple):
-    """Hold beta, and the weights of the classes in L."""
-
-    beta: float = 1.0
-    weights_C: Tensor | None = None
-
-
-def choose_centring(trajectory: StoredTrajectory, options: Options) -> Centring:
-    """Return points 4 and 5, as the final averaged model shows them."""
-    if options.objective == "loss":
-        return Centring()
-    model_1D = average_rows(trajectory.final(), weigh_workers(trajectory.num_workers, options.target))
-    p_vC, labels_v = trajectory.predict_validation(model_1D)
-    p_v, C = p_vC.gather(1, labels_v[:, None])[:, 0], p_vC.shape[1]
-    means_C = labels_v.bincount(p_v, C) / labels_v.bincount(minlength=C)  # NaN without validation samples
-    weights_C = (LAGGING * means_C.nanquantile(0.5) / means_C).nan_to_num(1).clamp(1, LARGEST_WEIGHT)
-    return Centring(float((weights_C[labels_v] * p_v).mean()) / 2, weights_C)
-
-
-def centre_gradient(trajectory: StoredTrajectory, rows_MD: Tensor, centring: Centring, key: int = 0) -> Tensor:
+def centre_gradient(trajectory: StoredTrajectory, rows_MD: Tensor, objective: str, key: int = 0) -> Tensor:
     """Return c(x) [M, P] of M models. Each has its own draw of training samples, which ``key`` seeds."""
-    with allow_sampling(trajectory, key), trajectory.weigh_classes(centring.weights_C):
+    with allow_sampling(trajectory, key):
         _, gradient_MD = trajectory.validation_gradient(rows_MD)
     size = DRAWN_FOR_ONE if len(rows_MD) == 1 else DRAWN_FOR_EACH
     for k, row_1D in enumerate(rows_MD.split(1)):
-        gradient_MD[k] -= centring.beta * trajectory.training_gradient(row_1D, size, key + k)[0]
+        gradient_MD[k] -= CENTRING[objective] * trajectory.training_gradient(row_1D, size, key + k)[0]
     return gradient_MD[:, : trajectory.P]
 
 
@@ -503,16 +478,15 @@ def centre_final_gradients(trajectory: StoredTrajectory, options: Options) -> Te
     rows_ND = trajectory.final()
     q_N = weigh_workers(trajectory.num_workers, options.target)
     models_MD = rows_ND if options.target == "nodes" else average_rows(rows_ND, q_N)
-    return q_N.to(rows_ND)[:, None] * centre_gradient(trajectory, models_MD, choose_centring(trajectory, options))
+    return q_N.to(rows_ND)[:, None] * centre_gradient(trajectory, models_MD, options.objective)
 
 
 def score_by_centred_delete(trajectory: StoredTrajectory, options: Options, progress: Progress) -> Tensor:
     """Return the mean product of each sample's gradient with c, over the late models."""
     N = trajectory.num_workers
-    centring = choose_centring(trajectory, options)
     products = []
     for key, model_1D in enumerate(trajectory.read_late_models(LATE_MODELS, options.target)):
-        centred_1P = centre_gradient(trajectory, model_1D, centring, key)
+        centred_1P = centre_gradient(trajectory, model_1D, options.objective, key)
         products.append(trajectory.sample_products(model_1D.repeat(N, 1), centred_1P.expand(N, -1)).double().cpu())
         progress(1)
     progress(LATE_MODELS - len(products))  # a run of very few rounds has fewer

@@ -62,7 +62,7 @@ class Options(OwnOptions):
     cifar: str = option("", "folder with cifar10.npz")
     settings: tuple[str, ...] = option(tuple(SETTINGS), "networks and labels", names=SETTINGS)
     methods: tuple[str, ...] = option(METHODS, "with their formulas", names=METHODS)
-    run_seeds: tuple[int, ...] = option((73, 74), "of the runs")
+    run_seeds: tuple[int, ...] = option((71, 72, 73, 74), "of the runs")
     training_images: int = option(6000, "of CIFAR-10", POSITIVE)
     results_dir: str = option("results/benchmarks/centred_scores", "folder of the runs")
 

@@ -68,12 +68,6 @@ class Classification(Task):
         task.weight_C = torch.where(count_C > 0, len(targets_m) / ((count_C > 0).sum() * count_C.clamp(min=1)), 1.0)
         return task
 
-    def weigh_classes(self, weights_C: Tensor) -> Classification:
-        """Return this task with the weights of its classes multiplied by these."""
-        task = copy.copy(self)
-        task.weight_C = weights_C if self.weight_C is None else self.weight_C * weights_C.to(self.weight_C)
-        return task
-
     def judge_by(self, objective: str) -> Classification:
         """Return this task with the losses of an objective. The derivative of the error is that of cross-entropy times
         the probability of the right class, so that wrong labels, which a good model gives a low one, hardly count."""

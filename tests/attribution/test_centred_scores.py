@@ -1,7 +1,6 @@
 """The centred DICE and Delete: their formulas by autograd, what they read, and who keeps the published ones."""
 
 import shutil
-from types import SimpleNamespace
 
 import pandas as pd
 import pytest
@@ -17,7 +16,6 @@ from decentralized.training.scoring.stage1 import open_stage1
 from decentralized.training.scoring.training_draw import draw_training_samples
 from decentralized.utils.config.parser import make_config
 from decentralized.utils.config.pruning_flags import PruningConfig
-from decentralized.utils.influence import choose_centring
 from decentralized.utils.stored.score_files import name_with_formula
 from decentralized.visualization.reading.compared_stages import choose_compared_stages
 from tests.command import arguments, load, prune, refused, train
@@ -29,20 +27,18 @@ def open_run(stage, **flags):
     return open_stage1(make_config(PruningConfig, flags))
 
 
-@pytest.mark.parametrize("objective", ["loss", "error"])
-def test_both_follow_their_formulas(objective):
+@pytest.mark.parametrize("objective, beta", [("loss", 1), ("error", 0.1)])
+def test_both_follow_their_formulas(objective, beta):
     """The shards are equal and small, so the draw is the whole training set."""
     job = digits_job(model="mlp", num_workers=4, max_train=80, partition="iid", batch_size=10, epochs=4)
     job.objective = objective
     run = recorded(job)
-    beta, weights = choose_centring(run, Options(objective=objective))
-    assert beta == 1 if objective == "loss" else weights.max() > 1
 
     def differentiate(row, ids, of="loss"):
         network = attach_network(job, row.clone()).requires_grad_()
         inputs, labels = job.samples.plain(ids)
         losses = torch.nn.functional.cross_entropy(network(inputs), labels, reduction="none")
-        mean = (losses if of == "loss" else weights[labels] * (1 - (-losses).exp())).mean()
+        mean = (losses if of == "loss" else 1 - (-losses).exp()).mean()
         return torch.cat([part.flatten() for part in torch.autograd.grad(mean, list(network.parameters()))])
 
     def centre(row):
@@ -136,14 +132,3 @@ def test_older_runs_ledgers_and_the_options_of_the_papers_keep_the_published_for
     assert not open_run(paid).config.is_centred("dice")
     folder = prune(tmp_path, "--pruning_algorithm", "dice", "--no-control", name="paid")
     assert "is_centred" not in load(folder / "comparison.json")
-
-@pytest.mark.parametrize("right, weights, beta", [
-    ([0.5, 0.45, 0.6, 0.5, 0.45], [1, 1, 1, 1, 1, 1], 0.25),
-    ([0.5, 0.2, 0.6, 0.5, 0.0], [1, 2, 1, 1, 5, 1], 0.2),
-])  # fmt: skip
-def test_only_a_class_that_lags_counts_more(right, weights, beta):
-    """The sixth class has no validation sample."""
-    predicted = torch.tensor([*right, 0]).diag()[:5], torch.arange(5)
-    run = SimpleNamespace(num_workers=1, final=lambda: torch.zeros(1, 1), predict_validation=lambda _: predicted)
-    centring = choose_centring(run, Options(objective="error"))
-    assert centring.weights_C.tolist() == pytest.approx(weights) and centring.beta == pytest.approx(beta)

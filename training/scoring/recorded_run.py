@@ -13,11 +13,9 @@ import contextlib
 import warnings
 from bisect import bisect_right
 from collections.abc import Callable, Iterable, Iterator
-from dataclasses import replace
 from functools import cached_property, lru_cache, partial
 from itertools import accumulate, islice
 from pathlib import Path
-from typing import cast
 
 import torch
 from torch import Tensor
@@ -26,7 +24,6 @@ from decentralized.attribution.adjoint import differentiate_adam_step
 from decentralized.attribution.method import average_rows, weigh_workers
 from decentralized.attribution.trajectory import AdamStep, LastLayer, Sent, Step, StepAdjoint
 from decentralized.data.core.batches import Samples
-from decentralized.data.tasks.classification import Classification
 from decentralized.networks import head
 from decentralized.networks.own_outputs import scale_head
 from decentralized.training.core.final_pass import attach_network, compute_pass, load_pass
@@ -447,19 +444,6 @@ class RecordedRun:
             ids = self._draw_from(self.val_ids, k)
             loss_R[row], gradient_RD[row] = self.derivatives.validation_gradient(rows_RD[row], self.judges, ids)
         return loss_R, gradient_RD
-
-    def predict_validation(self, row_1D: Tensor) -> tuple[Tensor, Tensor]:
-        """Return a classifier's probabilities [v, C] for the validation samples, and their labels [v], on the CPU."""
-        ids_v = self.job.val_ids  # also within a fold, so that the scores of the folds add up to those of all
-        outputs_vC = compute_outputs(self.job.engine, row_1D, self.judges, ids_v)[0]
-        return outputs_vC.cpu().double().softmax(1), self.judges.targets_n.cpu()[ids_v]
-
-    def weigh_classes(self, weights_C: Tensor | None) -> contextlib.AbstractContextManager[None]:
-        """Within it the classes have these further weights in the objective."""
-        if weights_C is None:
-            return contextlib.nullcontext()
-        task = cast(Classification, self.judges.task).weigh_classes(weights_C.to(self.device))
-        return self.judged_by(self.val_ids, replace(self.judges, task=task), unfinished=self.unfinished)
 
     def training_gradient(self, row_1D: Tensor, size: int, key: int) -> Tensor:
         """Estimate the gradient [1, D] of all workers' training loss, from so many samples that ``key`` draws."""
