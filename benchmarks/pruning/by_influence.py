@@ -3,7 +3,7 @@
     python -m benchmarks.pruning.by_influence --model mlp --flip_labels 0.2 --flip_kind pairs
     python -m benchmarks.pruning.by_influence --dataset_path DATA --rivals corrected     any flags of main_pruned.py
 
-Workers count by their samples throughout. Differences are paired by seed, with 95 % t intervals. The same command
+Workers are weighted by their samples. Differences are paired by seed, with 95 % t intervals. The same command
 continues after an interruption. The rival cleanlab needs pip install cleanlab.
 
 The rival corrected is --wrong_labels relabel with checked labels, and gives the refitted models too. With
