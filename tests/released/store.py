@@ -44,6 +44,7 @@ AUTO = "--model linear --max_train 600 --epochs 10 --flip_labels 0.2 --pruning_a
 AUTO_BY_CHECKS = "--pruning_algorithm if --train_ratio auto --no-control".split()
 BY_KFAC = "--pruning_algorithm kfac --train_ratio auto --no-control --explain 0 1 --methods kfac".split()
 CONTINUED = "--flip_kind pairs --pruning_algorithm kfac --stage2_from stage1".split()
+CENTRED = "--model mlp --flip_kind pairs --stage2_from stage1 --no-control --pruning_algorithm dice delete".split()
 BATCHNORM = "--model tests/released/network.py:build --train_ratio 0.6 --no-control".split()
 CCS = "--pruning_algorithm el2n --selection ccs --train_ratio 0.2 --no-control".split()
 RIDGE = "--model mlp --max_train 200 --protocol ridge --class_weights balanced --stage 1".split()
@@ -181,6 +182,22 @@ def groups(folder: Path) -> list[str]:
     return "--model mlp --optimizer sgd --lr 0.1 --epochs 8 --checked_labels expert --group_column nest".split()
 
 
+def write_judged_images(folder: Path) -> list[str]:
+    """Write coloured images, with every fifth training image misfiled, and beside them a tiny judge."""
+    from tests.networks.test_published_networks import publish
+
+    draw, colours = np.random.default_rng(0), ("red", "green", "blue")
+    for i, part in enumerate(["train"] * 150 + ["val"] * 60 + ["test"] * 30):
+        is_misfiled = part == "train" and i % 5 == 0
+        path = folder / part / colours[(i + is_misfiled) % 3] / f"{i:03d}.png"
+        path.parent.mkdir(parents=True, exist_ok=True)
+        blocks = draw.uniform(0, 100, (4, 4, 3)) + 120 * np.eye(3)[i % 3]
+        Image.fromarray(blocks.astype(np.uint8)).resize((8, 8)).save(path)
+    judge = folder.with_name("judge")
+    publish(judge, "dinov2")
+    return f"--model linear --batch_size 8 --checked_labels val --check_with hf:{judge} --wrong_labels relabel".split()
+
+
 def export(folder: Path) -> list[str]:
     """Write parts with longer names as JSON: vectors, lists of labels, two annotators, and rejected labels."""
     folder.mkdir(parents=True)
@@ -244,6 +261,8 @@ def is_known(name: str) -> bool:
         return Path("training/core/soft_labels.py").is_file()
     if name in ("continued", "batchnorm"):
         return Path("pruning/stage2/continuation.py").is_file()
+    if name in ("centred", "judged"):
+        return Path("training/labels/pretrained_judge.py").is_file()
     if name in ("auto", "ccs"):
         return Path("pruning").is_dir()
     formats = Path("utils/formats.py")  # where the rules were until format 8
@@ -264,6 +283,7 @@ def main() -> None:
         "auto": ["main_pruned.py", *COMMON, *AUTO, "--flip_kind", "pairs"],
         "continued": ["main_pruned.py", *COMMON, *AUTO, *CONTINUED, "--model", "mlp"],
         "batchnorm": ["main_pruned.py", *COMMON, *AUTO, *CONTINUED, *BATCHNORM],
+        "centred": ["main_pruned.py", *COMMON, *AUTO, *CENTRED],
         "ccs": ["main_pruned.py", *SCORED, *DIGITS, *CCS],
         "stopped": ["main.py", *COMMON, *DIGITS, *STOPPED],
         "frozen": ["main_pruned.py", *SCORED, *DIGITS, "--trainable", "head", "--stage", "1"],
@@ -300,6 +320,9 @@ def main() -> None:
         words = ["main_pruned.py", *COMMON, *groups(data), "--dataset_path", str(data), *place, "groups"]
         run([*words, *BY_KFAC])
         run([*words, "--wrong_labels", "relabel"])
+    if "judged" in asked or (not asked and is_known("judged")):
+        data = folder / "data" / "judged"
+        run(["main_pruned.py", *SCORED, *write_judged_images(data), "--dataset_path", str(data), *place, "judged"])
     if "objects" in asked or (not asked and is_known("objects")):
         run(["-m", "tests.released.objects", str(folder / "objects")])
     for name, command in ROOMS.items():
