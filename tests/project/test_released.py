@@ -51,13 +51,14 @@ RUNS = [
     *(f"2cb8928/{name}" for name in ("digits", "distilled", "table", "series", "pictures")),
     *(f"aee58c9/{name}" for name in ("auto", "ccs", "table")),
     "28be60f/checked", "28be60f/export", "c759a81/groups", "fd09e5d/groups", "fd09e5d/continued",
+    *(f"a5b39e7/{name}" for name in ("centred", "judged", "groups")),
 ]  # fmt: skip
 # Every run is opened, resumed and asked for predictions. These, of all kinds, are also replayed, scored and drawn.
 # Format 6 has only a run with a network of its own, and a test of its own.
 ONE_OF_EACH_FORMAT = [
     "d28febd/digits", "4877c18/sound", "974456b/text", "23af286/series", "f8c450e/frozen", "5cf48c2/table",
     "5c3ca8e/hub", "88569aa/pictures", "b07667e/ridge", "2cb8928/digits", "aee58c9/auto", "28be60f/export",
-    "c759a81/groups", "fd09e5d/continued",
+    "c759a81/groups", "fd09e5d/continued", "a5b39e7/centred",
 ]  # fmt: skip
 KILLED = [name for name in RUNS if len([*(STORED / name / "stage1" / "checkpoints").iterdir()]) > 1]
 
@@ -184,7 +185,8 @@ def test_a_residual_network_is_replayed(copied, tmp_path):
     ("2cb8928/distilled", "stage2_if_0.3_distilled"), ("aee58c9/auto", "stage2_if_auto"),
     ("aee58c9/ccs", "stage2_el2n_0.2_ccs"), ("28be60f/checked", "stage2_if_auto"),
     ("28be60f/checked", "stage2_relabel"), ("c759a81/groups", "stage2_kfac_auto"),
-    ("fd09e5d/continued", "stage2_kfac_auto_continued"),
+    ("fd09e5d/continued", "stage2_kfac_auto_continued"), ("a5b39e7/centred", "stage2_dice_auto_continued"),
+    ("a5b39e7/judged", "stage2_relabel_by_judge"),
 ])  # fmt: skip
 def test_a_pruned_run_is_replayed(copied, tmp_path, name, stage):
     run, words = copied(name)
@@ -239,6 +241,29 @@ def test_kfac_gives_the_stored_scores_and_explanation(copied, name):
     np.testing.assert_allclose(dl.open(run).scores("kfac").dropna(), scores, atol=1e-3 * np.abs(scores).max())
     for query, row in zip(explained, dl.open(run).influence([0, 1]).to_numpy(), strict=True):
         assert np.nanmax(row) == pytest.approx(query["helped"][0]["score"], rel=1e-2)
+
+
+@pytest.mark.parametrize("method", ["dice", "delete"])
+def test_the_centred_scores_are_the_stored_ones(copied, method):
+    run, _ = copied("a5b39e7/centred")
+    scores = read_scores(run / f"influence/{method}.zarr")["scores"]
+    shutil.rmtree(run / "influence")
+    np.testing.assert_allclose(dl.open(run).scores(method).dropna(), scores, atol=1e-3 * np.abs(scores).max())
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("has_record", [True, False])
+def test_a_judge_gives_its_stored_verdicts(copied, monkeypatch, has_record):
+    run, _ = copied("a5b39e7/judged")
+    then = pd.read_csv(run / "label_check.csv").set_index("source").sort_index()
+    if has_record:
+        monkeypatch.setattr(nn.Conv2d, "forward", None)  # only the judge has a convolution
+    else:
+        shutil.rmtree(run / "influence")
+    (run / "label_check.csv").unlink()
+    assert check_labels.main([run, "--check_with", "hf:tests/released/a5b39e7/data/judge", "--no-plots"]) == 0
+    now = pd.read_csv(run / "label_check.csv").set_index("source").sort_index()
+    assert (now.suggested != now.label).sum() == 30 and now.suggested.equals(then.suggested)
 
 
 def test_a_refitted_model_opens_and_predicts(copied):
