@@ -1,6 +1,6 @@
 # This script runs the two stages. Read next: utils/influence.py, which scores. The text below is also its --help.
-"""Train N workers without a server (stage 1), score and prune the samples, retrain (stage 2) and compare. A sample with
-a positive score lowers the expected error on the validation samples, or their loss for data without classes.
+"""Train N workers without a server (stage 1), score each training sample, prune, retrain (stage 2) and compare. A
+sample with a positive score lowers the expected error on the validation samples, or their loss if they have no classes.
 
     python main_pruned.py --pruning_algorithm if --train_ratio auto  remove what harms
     python main_pruned.py --pruning_algorithm if dice delete         compare methods
