@@ -5,6 +5,7 @@ import shutil
 import pandas as pd
 import pytest
 import torch
+from sklearn.datasets import load_wine
 
 import decentralized as dl
 from decentralized import main_pruned
@@ -132,3 +133,22 @@ def test_older_runs_ledgers_and_the_options_of_the_papers_keep_the_published_for
     assert not open_run(paid).config.is_centred("dice")
     folder = prune(tmp_path, "--pruning_algorithm", "dice", "--no-control", name="paid")
     assert "is_centred" not in load(folder / "comparison.json")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("method", ["dice", "delete"])
+def test_wrong_labels_score_low_with_groups_owners_gaps_and_class_weights(tmp_path, method):
+    wines = load_wine(as_frame=True).frame.rename(columns={"target": "label"})
+    wines.loc[::10, "label"] = (wines.loc[::10, "label"] + 1) % 3
+    wines.loc[::9, "alcohol"] = None
+    wines["barrel"] = [f"barrel {row // 2}" for row in wines.index]
+    wines["cellar"] = ["abc"[row // 2 % 3] for row in wines.index]
+    wines.to_csv(tmp_path / "wines.csv", index=False)
+    flags = "--group_column barrel --owner_column cellar --partition natural --class_weights balanced --model mlp"
+    flags += f" --epochs 8 --pruning_algorithm {method} --train_ratio 0.8 --no-control --no-plots --run_name wines"
+    paths = "--dataset_path", str(tmp_path / "wines.csv"), "--results_dir", str(tmp_path)
+    assert main_pruned.main([*paths, *flags.split()]) == 0
+    table = pd.read_csv(tmp_path / "wines/scores.csv")
+    is_wrong = table["source"].str.endswith("2")  # the first row is line 2
+    ranks = table[f"score_{method}"].rank(pct=True)
+    assert ranks.notna().all() and ranks[is_wrong].mean() < 0.35
