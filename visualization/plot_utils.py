@@ -21,7 +21,7 @@ from matplotlib.figure import Figure
 from decentralized.former_names import forward_names
 from decentralized.utils.errors import UsageError
 from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.sentences import is_unchanged
+from decentralized.utils.stored.sentences import is_unchanged, name_change
 from decentralized.utils.stored.stage_folders import is_stage
 from decentralized.visualization.drawing import style
 from decentralized.visualization.drawing.curve_ends import magnify_ends
@@ -61,7 +61,7 @@ def draw_both_losses(groups: dict[str, StageGroup], notes: Sequence[str] = ()) -
     """Draw loss.png: the test loss of the stages of one run, and their training loss beside it."""
     held_out = choose_loss_kind([lines for group in groups.values() for lines in group.read_curves()])
     figure = draw_losses(groups, [held_out, "training"], is_one_run=True, notes=notes)
-    change = _name_change([compared_stages.read_pruning(group).get("algorithm") for group in groups.values()])
+    change = name_change([compared_stages.read_pruning(group).get("algorithm") for group in groups.values()])
     title = f"Loss before and after {change}" if len(groups) > 1 else "Loss over the epochs"
     subject = name_data_and_network([group.stages[0] for group in groups.values()])
     figure.suptitle(f"{title}: {style.plain(subject, 70)}" if subject else title)
@@ -136,17 +136,12 @@ def _draw_panel(axes: Axes, curves: Sequence[Curve], loss: Measure, kind: str, l
         model = "workers' own models"
     for curve in curves:
         _draw_curve(axes, curve, key, linewidth)
-    style.mark_pruning(axes, runs, _name_change([curve.algorithm for curve in curves]))
+    style.mark_pruning(axes, runs, name_change([curve.algorithm for curve in curves]))
     samples = "validation" if kind == "workers" else kind
     axes.set(xlabel="epoch", ylabel=textwrap.fill(f"{samples} loss{loss.units}", LONGEST_LINE))
     style.round_ticks(axes)
     style.note_if_empty(axes)
     return model
-
-
-def _name_change(algorithms: Sequence[str | None]) -> str:
-    """Return what was done to the data between the stages."""
-    return "correcting" if set(algorithms) - {None, "noprune"} == {"relabel"} else style.PRUNING
 
 
 def _scale_panels(figure: Figure, losses: Sequence[Measure], kinds: Sequence[str]) -> None:

@@ -10,6 +10,9 @@ import decentralized as dl
 from decentralized.visualization.drawing.measures import Shown
 from decentralized.visualization.experiment_figures import draw_experiment
 from decentralized.visualization.plot_utils import TEST_LOSS, Curve, draw_loss_curves, draw_stage_losses
+from decentralized.visualization.plots.pruning_plots import draw_run_comparison
+from decentralized.visualization.reading.run_records import Records
+from decentralized.visualization.report import write_report
 from tests.command import prune
 
 
@@ -56,3 +59,8 @@ def test_a_correction_is_not_called_a_pruning(tmp_path):
         figure = draw_stage_losses(run, has_both=True)
         assert figure.get_suptitle() == f"Loss before and after {change}: mlp on digits"
         assert [text.get_text().strip() for text in figure.axes[0].texts] == [change]
+        assert not any("100 %" in text.get_text() for text in figure.legends[0].texts)
+        [path] = run.glob("comparison_relabel*.json" if change == "correcting" else "comparison_if_0.95*.json")
+        assert draw_run_comparison(Records(run), path).axes[2].texts[0].get_text().strip() == change
+        page = write_report(run).read_text()
+        assert f"Models after {change}" in page and ("against random pruning" in page) == (change == "pruning")

@@ -209,13 +209,14 @@ SHORT_METHODS = {
     "if": "IF",
     "el2n": "EL2N",
     "random_scores": "random scores",
-    "noprune": "no pruning",
+    "noprune": "unchanged data",
     "drop": "wrong labels dropped",
     "relabel": "wrong labels replaced",
 }
 UNSCORED = ("random", "noprune", *CLEANINGS)  # prunings in which no score has a say
 SUBJECTS = {"random": "random pruning", "noprune": "retraining without pruning", **CLEANINGS}  # of their verdicts
 RANDOM_CONTROL, ALL_SAMPLES = "random pruning of the same size", "training on all samples"
+CORRECTING = "correcting"
 DISTILLATION = "distillation"
 STILL_ACTING = "the removed samples still act through stage 1's probabilities, so distillation deletes no data"
 CONTINUED = "continued from stage 1"
@@ -263,6 +264,20 @@ def name_pruning(pruning: Mapping[str, Any]) -> str:
     if judge := pruning.get("judge"):
         name += f", judged by {judge}"
     return name
+
+
+def name_stage2(record: Mapping[str, Any], method: str = "") -> str:
+    """Return the method of a stage 2, its share, and how its training differs. ``method`` names a control instead."""
+    parts = [method or name_pruning(record)]
+    if record["ratio"] != 1 or record["algorithm"] not in ("noprune", "relabel"):
+        parts.append(describe_kept(record["ratio"]))
+    parts.append(describe_stage2_training(record))
+    return ", ".join(filter(None, parts))
+
+
+def name_change(algorithms: Sequence[str | None]) -> str:
+    """Return what these stages have done to the data. None stands for a stage 1."""
+    return CORRECTING if set(algorithms) - {None, "noprune"} == {"relabel"} else "pruning"
 
 
 def describe_judge(name: str, accuracy: float) -> str:
@@ -479,8 +494,7 @@ def describe_losers(losers: Sequence[Loser], first: Metric) -> str:
 def title_comparison(record: Mapping[str, Any]) -> str:
     """Return the title of the figure of a comparison that ``RunFolder.read_comparison`` has read: what was trained, and
     how it compares with random pruning or else with all samples."""
-    parts = [name_pruning(record), f"{format_share(record['ratio'])} kept", describe_stage2_training(record)]
-    subject = ", ".join(filter(None, parts))
+    subject = name_stage2(record)
     if record.get("is_guessing"):
         return f"{subject}: {NO_VERDICT}"
     if has_too_few_seeds(record):

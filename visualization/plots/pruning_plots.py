@@ -45,6 +45,7 @@ class Stage:
     runs: Sequence[Lines]  # the metrics lines of each seed
     final: Final
     look: dict[str, Any]
+    algorithm: str | None = None  # of the comparison that it belongs to
 
 
 # ---- one pruning --------------------------------------------------------------------------------
@@ -61,22 +62,16 @@ def draw_run_comparison(run: Records, path: Path) -> Figure | None:
     named = {
         "stage1": ("stage 1, all samples", style_method(None)),
         "equal_steps": (sentences.EQUAL_STEPS, EQUAL_STEPS_LOOK),
-        "control": (_name_stage(record, "random"), style_method("random")),
-        "stage2": (_name_stage(record, sentences.name_pruning(record)), style_method(record["algorithm"])),
+        "control": (sentences.name_stage2(record, "random"), style_method("random")),
+        "stage2": (sentences.name_stage2(record), style_method(record["algorithm"])),
     }
     stages = [
-        Stage(name, StageGroup(record["runs"][key]).read_curves(), _final(record, key), look)
+        Stage(name, StageGroup(record["runs"][key]).read_curves(), _final(record, key), look, record["algorithm"])
         for key, (name, look) in named.items()
         if record["figures"][key] is not None
     ]
     shown = replace(read_shown(record["runs"]["stage1"][0]), metric=metric)
     return draw_comparison(stages, record["algorithm"] not in UNSCORED, sentences.title_comparison(record), shown)
-
-
-def _name_stage(record: Comparison, method: str) -> str:
-    """Return the name of stage 2 or of its control: the method, the share, and how the training differs."""
-    parts = [method, f"{sentences.format_share(record['ratio'])} kept", sentences.describe_stage2_training(record)]
-    return ", ".join(filter(None, parts))
 
 
 @styled
@@ -95,10 +90,11 @@ def draw_comparison(
     rows = zip(*((stage.final, stage.name, stage.look) for stage in stages), strict=True)
     draw_finals(final, *rows, measure=shown.metric)
     final.set_title(f"Test {shown.metric.words}")
+    change = sentences.name_change([stage.algorithm for stage in stages])
     for axes, measure in (metric, shown.metric), (loss, shown.loss):
         for stage in stages:
             _draw_curves(axes, stage, measure.name)
-        style.mark_pruning(axes, [lines for stage in stages for lines in stage.runs])
+        style.mark_pruning(axes, [lines for stage in stages for lines in stage.runs], change)
         axes.set(xlabel="epoch", ylabel=f"validation {measure.words}{measure.units}")
         axes.set_title(f"Validation {measure.words}" + "\n(its samples were used for pruning)" * chosen)
         style.round_ticks(axes)
@@ -154,6 +150,7 @@ class Pruning:
     look: dict[str, Any]
     starts_group: bool = False
     metric: Measure = ACCURACY
+    algorithm: str | None = None  # of the comparison that it belongs to
 
 
 def prunings(records: Sequence[Comparison]) -> list[Pruning]:
@@ -174,7 +171,8 @@ def prunings(records: Sequence[Comparison]) -> list[Pruning]:
         if not has_random:
             entries += [("random", "random", record, "control") for record in controls.values()]
         for place, (name, method, record, key) in enumerate(entries):
-            rows.append(_row(_name_stage(record, name), record, key, style_method(method), starts_group=place == 0))
+            label = sentences.name_stage2(record, name)
+            rows.append(_row(label, record, key, style_method(method), starts_group=place == 0))
     return rows
 
 
@@ -186,7 +184,8 @@ def _row(name: str, record: Comparison, key: str, look: dict[str, Any], starts_g
     over = [record[over] if key == "stage2" else None for over in ("over_random", "over_stage1")]
     if sentences.has_too_few_seeds(record):  # the interval would be many times as wide as all differences
         over = [None if estimate is None else np.array([estimate[0], np.nan, np.nan]) for estimate in over]
-    return Pruning(name, _final(record, key), *over, look, starts_group, Measure.wrap(record["metric"]))
+    metric = Measure.wrap(record["metric"])
+    return Pruning(name, _final(record, key), *over, look, starts_group, metric, record["algorithm"])
 
 
 def _final(record: Comparison, key: str) -> Final:
@@ -196,14 +195,22 @@ def _final(record: Comparison, key: str) -> Final:
     return Final(record["figures"][key], interval, StageGroup(begun).describe_progress())
 
 
+def name_baselines(change: str) -> dict[str, str]:
+    """Return what the rows are compared with, by their fields. A correction has no random control."""
+    random = {} if change == sentences.CORRECTING else {"over_random": "random pruning"}
+    return random | {"over_stage1": "stage 1"}
+
+
 @styled
 def draw_all_comparisons(rows: Sequence[Pruning]) -> Figure:
     """The test figure of each pruning, and by how much it differs from a random one of its size and from stage 1."""
     metric = rows[0].metric
     factor, least, unit = (100, 0.5, "points of ") if metric.is_accuracy else (1, 0.0, "")
     name_lines = max(len(style.wrap_name(row.name, LONGEST_ROW_NAME).splitlines()) for row in rows)
-    figure = Figure(figsize=(11.5, 2.0 + (0.16 + 0.14 * name_lines) * len(rows)))
-    final, *differences = figure.subplots(1, 3, width_ratios=(3, 2, 2))
+    change = sentences.name_change([row.algorithm for row in rows])
+    baselines = name_baselines(change)
+    figure = Figure(figsize=(6.4 + 2.9 * len(baselines), 2.0 + (0.16 + 0.14 * name_lines) * len(rows)))
+    final, *differences = figure.subplots(1, 1 + len(baselines), width_ratios=[5] + [4] * len(baselines))
     looks = [row.look for row in rows]
     draw_finals(final, [row.final for row in rows], [row.name for row in rows], looks, metric)
     final.axvline(rows[0].final.mean, color=style.BLACK, linewidth=1, linestyle=":")
@@ -211,12 +218,13 @@ def draw_all_comparisons(rows: Sequence[Pruning]) -> Figure:
     seeds = max(len(row.final.values_S) for row in rows)
     of_few_seeds = {1: "95 % interval over the test samples", 2: sentences.TOO_FEW_SEEDS}
     intervals = of_few_seeds.get(seeds, "95 % interval over seeds")
-    titles = ("Difference from random pruning", "Difference from no pruning")
-    for axes, over, title in zip(differences, ("over_random", "over_stage1"), titles, strict=True):
+    for axes, (over, baseline) in zip(differences, baselines.items(), strict=True):
         axes.axvline(0, color=style.BLACK, linewidth=1)
         for place, row in enumerate(rows):
             if (value := getattr(row, over)) is not None:
                 _difference(axes, place, factor * value, row.look)
+        if all(getattr(row, over) is None for row in rows):
+            axes.text(0.5, 0.5, "not measured", transform=axes.transAxes, ha="center", backgroundcolor="white")
         axes.sharey(final)  # so that it gets the names of the rows where it stands alone, in a column
         axes.tick_params(axis="y", left=False, labelleft=False)
         axes.grid(False, axis="y")
@@ -224,8 +232,8 @@ def draw_all_comparisons(rows: Sequence[Pruning]) -> Figure:
         low, high = axes.get_xlim()
         axes.set_xlim(min(low, -least), max(high, least))
         axes.xaxis.set_major_locator(MaxNLocator(5, steps=[1, 2, 2.5, 5, 10]))
-        axes.set(title=title, xlabel=f"{metric.label(f'{unit}test')}\n{intervals}")
-    heading = "Effect of pruning on the test set"
+        axes.set(title=f"Difference from {baseline}", xlabel=f"{metric.label(f'{unit}test')}\n{intervals}")
+    heading = f"Effect of {change} on the test set"
     if seeds != 2:
         heading += ". Filled marks: the 95 % interval excludes zero"
     figure.suptitle(heading, x=0.01, ha="left", fontsize=11)

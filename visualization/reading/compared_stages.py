@@ -13,7 +13,7 @@ from typing import Any
 from decentralized.utils.errors import UsageError
 from decentralized.utils.files import PathLike
 from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.sentences import describe_stage2_training, format_share, name_pruning
+from decentralized.utils.stored.sentences import name_pruning, name_stage2
 from decentralized.utils.stored.stage_folders import first_stage, is_stage, no_run, seeds_of
 from decentralized.visualization.reading.run_names import name_rows, read_seeds_row
 from decentralized.visualization.reading.stage_groups import StageGroup, group_named_folders, group_stages
@@ -148,7 +148,8 @@ def describe_pruning(group: StageGroup, stage1: StageGroup) -> str:
     prunings = [RunFolder(stage).read_setup()["pruning"] or {} for stage in group.averaged]
     try:
         share = statistics.mean(pruning["ratio"] if pruning else 1 for pruning in prunings)
-        parts = [name_pruning(read_pruning(group)), f"{format_share(share)} kept"]
+        first = read_pruning(group)
+        method = name_pruning(first)
     except (KeyError, TypeError):
         return ""
     changes: dict[str, Any] = {"is_distilled": prunings[0].get("is_distilled")}
@@ -161,7 +162,7 @@ def describe_pruning(group: StageGroup, stage1: StageGroup) -> str:
     models = [RunFolder(one.stages[0]).read_setup()["config"].get("model") for one in (stage1, group)]
     if all(models) and models[0] != models[1]:
         changes["models"] = models
-    return ", ".join(filter(None, [*parts, describe_stage2_training(changes)]))
+    return name_stage2({"algorithm": first["algorithm"], "ratio": share, **changes}, method)
 
 
 def _read_epochs(group: StageGroup) -> float | None:

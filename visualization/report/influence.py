@@ -18,11 +18,12 @@ from decentralized.utils.stored.sentences import (
     describe_explainer,
     has_too_few_seeds,
     list_sweep_notes,
+    name_change,
     name_swept_method,
     spell_method,
 )
 from decentralized.visualization.drawing.measures import Measure
-from decentralized.visualization.plots.pruning_plots import prunings
+from decentralized.visualization.plots.pruning_plots import name_baselines, prunings
 from decentralized.visualization.reading.run_records import Records
 from decentralized.visualization.reading.sample_scores import find_scores, load_rows
 from decentralized.visualization.reading.stage_groups import add_progress
@@ -156,24 +157,27 @@ def pruned(run: Records, metric: Measure, drawn: Sequence[Picture]) -> list[Any]
             parts += shares(path)
         rows = []
         has_intervals = not any(map(has_too_few_seeds, run.comparisons))
+        change = name_change([record["algorithm"] for record in run.comparisons])
+        baselines = name_baselines(change)
+        blanks = [""] * (1 + len(baselines))
         for row in prunings(run.comparisons):
             ends = row.final.ends or (np.nan, np.nan)
-            over = [_difference(values, metric, has_intervals) for values in (row.over_random, row.over_stage1)]
+            over = [_difference(getattr(row, field), metric, has_intervals) for field in baselines]
             figure = Cell(metric.text(row.final.mean), row.final.mean)
             rows.append([add_progress(row.name, row.final.progress), figure, _ends(ends, metric), *over])
         for record in run.comparisons:
             for name, refit in (record["refits"] or {}).items():
                 accuracy = refit["test_accuracy"]
                 judge = f", judged by {record['judge']}" if record["judge"] and name == "stage2" else ""
-                row = [REFITS[name] + judge, Cell(metric.text(accuracy), accuracy), "", "", ""]
+                row = [REFITS[name] + judge, Cell(metric.text(accuracy), accuracy), *blanks]
                 if row not in rows:
                     rows.append(row)
         judges = {record["judge"]: record["judge_accuracy"] for record in run.comparisons if record["judge"]}
         for judge, accuracy in judges.items():
-            rows.append([f"the judge itself, {judge}", Cell(metric.text(accuracy), accuracy), "", "", ""])
+            rows.append([f"the judge itself, {judge}", Cell(metric.text(accuracy), accuracy), *blanks])
         spread = "interval" if run.comparisons[0]["seeds"] == 1 else "mean ± standard deviation"
-        head = ["run", f"test {metric.words}", spread, "against random pruning", "against no pruning"]
-        parts.append(Table("Models after pruning and retraining", head, rows))
+        head = ["run", f"test {metric.words}", spread, *(f"against {name}" for name in baselines.values())]
+        parts.append(Table(f"Models after {change} and retraining", head, rows))
         if len(paths) == 1 and paths[0].stem != "comparison":  # the sheet of all prunings would repeat the table
             drawn = [picture for picture in drawn if picture.path.stem != "comparison"]
     if run.run_folder.sweep_path.is_file():

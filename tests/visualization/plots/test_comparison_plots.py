@@ -160,3 +160,35 @@ def test_the_command_draws_them_all_again_and_passes_over_old_records(folder, ca
     said = capsys.readouterr().out.splitlines()
     names = [line.rpartition("/")[2] for line in said]
     assert names[0] == "loss.png" and names[-2:] == ["comparison.png", "comparison_if_0.8.png"]
+
+
+def draw_sheet(folder, *records):
+    for path in folder.glob("comparison*.json"):
+        path.unlink()
+    for one in records:
+        write_json(folder / f"comparison_{one['algorithm']}.json", one)
+    return draw_all_comparisons(prunings(Records(folder).comparisons))
+
+
+@pytest.mark.slow
+def test_only_a_sheet_of_corrections_has_no_panel_for_random_pruning(folder):
+    correction = record("relabel", 1.0, None)
+    alone = draw_sheet(folder, correction)
+    assert_legible(alone)
+    assert alone.get_suptitle().startswith("Effect of correcting")
+    assert [axes.get_title("left") for axes in alone.axes[1:]] == ["Difference from stage 1"]
+    assert alone.axes[0].get_yticklabels()[-1].get_text() == "wrong labels replaced"
+
+    mixed = draw_sheet(folder, correction, record())
+    assert len(mixed.axes) == 3 and not mixed.axes[1].texts
+
+    uncontrolled = draw_sheet(folder, record(control=None))
+    assert [text.get_text() for text in uncontrolled.axes[1].texts] == ["not measured"]
+
+
+@pytest.mark.slow
+def test_long_names_leave_room_for_the_captions(folder):
+    figure = draw_sheet(folder, record(judge="dinov2-small", judge_accuracy=0.9, is_continued=True, epochs=[10, 3]))
+    figure.draw_without_rendering()
+    for axes in figure.axes[1:]:
+        assert axes.xaxis.label.get_window_extent().width < axes.bbox.width
