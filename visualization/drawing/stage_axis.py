@@ -37,7 +37,7 @@ def stretch_stage2(axes: Axes) -> None:
 def explain_stage2(panels: Sequence[Axes]) -> list[str]:
     """Return the notes for a legend, if a panel is stretched."""
     if any(axes.get_xscale() == "function" for axes in panels):
-        return ["stage 2 is stretched; it first forgets a little, on purpose"]
+        return ["stage 2 is stretched; it starts from partly reset weights"]
     return []
 
 
