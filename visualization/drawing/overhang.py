@@ -1,4 +1,4 @@
-"""Break the texts of a figure that reach over its edge.
+"""Break the texts of a figure that reach over its edge, or into those of the next panel.
 
 The layout makes room for the height of a title or a label, but not for its length, and none for a legend that is wider
 than the figure. How much room they have is known only after the layout, so this lays the figure out and measures.
@@ -8,7 +8,9 @@ from __future__ import annotations
 
 import textwrap
 from collections.abc import Iterator
+from itertools import permutations
 
+from matplotlib.axes import Axes
 from matplotlib.figure import Figure
 from matplotlib.text import Text
 from matplotlib.transforms import BboxBase
@@ -22,7 +24,8 @@ def fit_overhanging_texts(figure: Figure, may_grow: bool) -> None:
     """Give more lines to titles, labels and legends until they lie inside. ``may_grow``: the figure gets the height."""
     for _ in range(MOST_PASSES):
         figure.draw_without_rendering()
-        heights = [_break_lines(text, longest) for text, longest in list(_find_overhanging_texts(figure))]
+        lengths = dict(_find_overhanging_texts(figure)) | dict(_find_colliding_texts(figure))
+        heights = [_break_lines(text, longest) for text, longest in lengths.items()]
         if not heights:
             return
         if may_grow:
@@ -34,8 +37,7 @@ def _find_overhanging_texts(figure: Figure) -> Iterator[tuple[Text, float]]:
     texts = list(figure.texts)
     legends = list(figure.legends)
     for axes in figure.axes:
-        titles = [child for child in axes.get_children() if isinstance(child, Text) and child not in axes.texts]
-        texts += titles
+        texts += _list_titles(axes)
         if axes.axison:
             texts += [axes.xaxis.label, axes.yaxis.label]
         if legend := axes.get_legend():
@@ -55,6 +57,19 @@ def _find_overhanging_texts(figure: Figure) -> Iterator[tuple[Text, float]]:
                 yield title, figure.bbox.width - 2 * overhang
             else:
                 yield from ((entry, longest) for entry in entries if _measure_length(entry) > longest)
+
+
+def _find_colliding_texts(figure: Figure) -> Iterator[tuple[Text, float]]:
+    """Find the titles and x labels that reach into those of another panel, each with the width of its own panel."""
+    captions = [(axes, text) for axes in figure.axes for text in (*_list_titles(axes), axes.xaxis.label)]
+    boxes = [(axes, text, text.get_window_extent()) for axes, text in captions if text.get_text()]
+    for (axes, text, box), (other_axes, _, other_box) in permutations(boxes, 2):
+        if axes is not other_axes and box.width > axes.bbox.width and box.overlaps(other_box):
+            yield text, axes.bbox.width
+
+
+def _list_titles(axes: Axes) -> list[Text]:
+    return [child for child in axes.get_children() if isinstance(child, Text) and child not in axes.texts]
 
 
 def _is_upright(text: Text) -> bool:
