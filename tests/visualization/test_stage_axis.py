@@ -11,6 +11,7 @@ from decentralized.visualization.drawing.measures import Shown
 from decentralized.visualization.experiment_figures import draw_experiment
 from decentralized.visualization.plot_utils import TEST_LOSS, Curve, draw_loss_curves, draw_stage_losses
 from decentralized.visualization.plots.pruning_plots import draw_run_comparison
+from decentralized.visualization.reading.run_names import name_runs
 from decentralized.visualization.reading.run_records import Records
 from decentralized.visualization.report import write_report
 from tests.command import prune
@@ -64,3 +65,11 @@ def test_a_correction_is_not_called_a_pruning(tmp_path):
         assert draw_run_comparison(Records(run), path).axes[2].texts[0].get_text().strip() == change
         page = write_report(run).read_text()
         assert f"Models after {change}" in page and ("against random pruning" in page) == (change == "pruning")
+        assert f">{change.capitalize()} and retraining</h2>" in page
+
+
+@pytest.mark.slow
+def test_a_retraining_on_all_samples_names_no_share(tmp_path):
+    run = prune(tmp_path, "--pruning_algorithm", "noprune")
+    assert draw_stage_losses(run).legends[0].texts[-1].get_text() == "stage 2: unchanged data"
+    assert name_runs([run / "stage1", run / "stage2_noprune"]) == ["all samples", "unchanged data"]

@@ -214,6 +214,7 @@ SHORT_METHODS = {
     "relabel": "wrong labels replaced",
 }
 UNSCORED = ("random", "noprune", *CLEANINGS)  # prunings in which no score has a say
+KEEPING_ALL = ("noprune", "relabel")  # these remove no sample, whatever share their records have
 SUBJECTS = {"random": "random pruning", "noprune": "retraining without pruning", **CLEANINGS}  # of their verdicts
 RANDOM_CONTROL, ALL_SAMPLES = "random pruning of the same size", "training on all samples"
 CORRECTING = "correcting"
@@ -269,7 +270,7 @@ def name_pruning(pruning: Mapping[str, Any]) -> str:
 def name_stage2(record: Mapping[str, Any], method: str = "") -> str:
     """Return the method of a stage 2, its share, and how its training differs. ``method`` names a control instead."""
     parts = [method or name_pruning(record)]
-    if record["ratio"] != 1 or record["algorithm"] not in ("noprune", "relabel"):
+    if record["algorithm"] not in KEEPING_ALL:
         parts.append(describe_kept(record["ratio"]))
     parts.append(describe_stage2_training(record))
     return ", ".join(filter(None, parts))

@@ -35,6 +35,7 @@ if TYPE_CHECKING:
 
 LONGEST_TITLE = 240  # letters
 EQUAL_STEPS_LOOK = style_method("noprune")
+BASELINES = {"over_random": "random pruning", "over_equal_steps": "as many steps", "over_stage1": "stage 1"}
 
 
 @dataclass(frozen=True)
@@ -151,6 +152,7 @@ class Pruning:
     starts_group: bool = False
     metric: Measure = ACCURACY
     algorithm: str | None = None  # of the comparison that it belongs to
+    over_equal_steps: np.ndarray | None = None
 
 
 def prunings(records: Sequence[Comparison]) -> list[Pruning]:
@@ -181,11 +183,15 @@ def _place(method: str) -> int:
 
 
 def _row(name: str, record: Comparison, key: str, look: dict[str, Any], starts_group: bool = False) -> Pruning:
-    over = [record[over] if key == "stage2" else None for over in ("over_random", "over_stage1")]
+    if record.get("over_equal_steps") is None and not sentences.describe_stage2_training(record):
+        record = record | {"over_equal_steps": record["over_stage1"]}  # stage 1 itself has as many steps
+    over = [record.get(over) if key == "stage2" else None for over in BASELINES]
     if sentences.has_too_few_seeds(record):  # the interval would be many times as wide as all differences
         over = [None if estimate is None else np.array([estimate[0], np.nan, np.nan]) for estimate in over]
-    metric = Measure.wrap(record["metric"])
-    return Pruning(name, _final(record, key), *over, look, starts_group, metric, record["algorithm"])
+    return Pruning(
+        name, _final(record, key), look=look, starts_group=starts_group, metric=Measure.wrap(record["metric"]),
+        algorithm=record["algorithm"], **dict(zip(BASELINES, over, strict=True)),
+    )  # fmt: skip
 
 
 def _final(record: Comparison, key: str) -> Final:
@@ -195,20 +201,26 @@ def _final(record: Comparison, key: str) -> Final:
     return Final(record["figures"][key], interval, StageGroup(begun).describe_progress())
 
 
-def name_baselines(change: str) -> dict[str, str]:
-    """Return what the rows are compared with, by their fields. A correction has no random control."""
-    random = {} if change == sentences.CORRECTING else {"over_random": "random pruning"}
-    return random | {"over_stage1": "stage 1"}
+def name_baselines(rows: Sequence[Pruning]) -> dict[str, str]:
+    """Return what the rows are compared with, by their fields. A correction has no random control, so only the
+    control with as many steps tells its gain from that of a longer training."""
+    algorithms = [row.algorithm for row in rows]
+    fields = ["over_random", "over_stage1"]  # users' --panels rely on this order
+    if sentences.name_change(algorithms) == sentences.CORRECTING:
+        fields[0] = "over_equal_steps"
+    elif "relabel" in algorithms:
+        fields.append("over_equal_steps")
+    return {field: BASELINES[field] for field in fields}
 
 
 @styled
 def draw_all_comparisons(rows: Sequence[Pruning]) -> Figure:
-    """The test figure of each pruning, and by how much it differs from a random one of its size and from stage 1."""
+    """The test figure of each pruning, and by how much it differs from its control and from stage 1."""
     metric = rows[0].metric
     factor, least, unit = (100, 0.5, "points of ") if metric.is_accuracy else (1, 0.0, "")
     name_lines = max(len(style.wrap_name(row.name, LONGEST_ROW_NAME).splitlines()) for row in rows)
     change = sentences.name_change([row.algorithm for row in rows])
-    baselines = name_baselines(change)
+    baselines = name_baselines(rows)
     figure = Figure(figsize=(6.4 + 2.9 * len(baselines), 2.0 + (0.16 + 0.14 * name_lines) * len(rows)))
     final, *differences = figure.subplots(1, 1 + len(baselines), width_ratios=[5] + [4] * len(baselines))
     looks = [row.look for row in rows]
@@ -224,7 +236,7 @@ def draw_all_comparisons(rows: Sequence[Pruning]) -> Figure:
             if (value := getattr(row, over)) is not None:
                 _difference(axes, place, factor * value, row.look)
         if all(getattr(row, over) is None for row in rows):
-            axes.text(0.5, 0.5, "not measured", transform=axes.transAxes, ha="center", backgroundcolor="white")
+            axes.text(0.5, 0.5, "not recorded", transform=axes.transAxes, ha="center", backgroundcolor="white")
         axes.sharey(final)  # so that it gets the names of the rows where it stands alone, in a column
         axes.tick_params(axis="y", left=False, labelleft=False)
         axes.grid(False, axis="y")

@@ -11,7 +11,7 @@ from typing import Any
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.files import PathLike
 from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.sentences import format_share, name_pruning
+from decentralized.utils.stored.sentences import KEEPING_ALL, format_share, name_pruning
 from decentralized.utils.stored.stage_folders import seeds_or_stage
 from decentralized.utils.user_code import is_own, short
 from decentralized.visualization.reading import varied_settings
@@ -112,6 +112,9 @@ def _phrase_setting(rows: Sequence[Row], name: str) -> list[str]:
     if name == "data":
         return name_data(rows)
     texts = spell_settings(rows, name)
+    if name == "kept":
+        methods = [row.config.get("pruning") for row in rows]
+        texts = ["" if method in KEEPING_ALL else text for method, text in zip(methods, texts, strict=True)]
     return [_phrase_value(name, text) if text else "" for text in texts]
 
 

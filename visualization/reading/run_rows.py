@@ -20,7 +20,7 @@ from decentralized.utils.errors import UsageError
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_files import PathLike, read_json
 from decentralized.utils.stored.run_result import Metric
-from decentralized.utils.stored.sentences import get_selection
+from decentralized.utils.stored.sentences import KEEPING_ALL, get_selection
 from decentralized.utils.stored.stage_folders import seeds_of, stages_of
 from decentralized.utils.user_code import parse_options
 from decentralized.visualization.drawing.measures import setting_text
@@ -184,7 +184,7 @@ def read_settings(stage: RunFolder) -> tuple[dict[str, Any], tuple[str, ...]]:
     config |= options
     config["pruning"] = pruning.get("algorithm")
     config["selection"] = get_selection(pruning)
-    config["kept"] = pruning.get("ratio")
+    config["kept"] = 1.0 if config["pruning"] in KEEPING_ALL else pruning.get("ratio")
     return config, tuple(options)
 
 

@@ -149,6 +149,14 @@ def single(run: Records) -> list[Table]:
     return [Table(title, ["method", "mean LDS", "from", "to (95 %)", "samples above 0.8"], rows)] if rows else []
 
 
+def title_retraining(run: Records) -> str:
+    """Return the title of the section on the stages 2."""
+    algorithms = [record["algorithm"] for record in run.comparisons]
+    if run.run_folder.sweep_path.is_file():
+        algorithms += run.run_folder.read_sweep()["methods"]
+    return f"{capitalize(name_change(algorithms))} and retraining"
+
+
 def pruned(run: Records, metric: Measure, drawn: Sequence[Picture]) -> list[Any]:
     """The prunings of a run, or of its seeds, against their random controls, and sweeps."""
     parts: list[Any] = []
@@ -158,9 +166,10 @@ def pruned(run: Records, metric: Measure, drawn: Sequence[Picture]) -> list[Any]
         rows = []
         has_intervals = not any(map(has_too_few_seeds, run.comparisons))
         change = name_change([record["algorithm"] for record in run.comparisons])
-        baselines = name_baselines(change)
+        stages = prunings(run.comparisons)
+        baselines = name_baselines(stages)
         blanks = [""] * (1 + len(baselines))
-        for row in prunings(run.comparisons):
+        for row in stages:
             ends = row.final.ends or (np.nan, np.nan)
             over = [_difference(getattr(row, field), metric, has_intervals) for field in baselines]
             figure = Cell(metric.text(row.final.mean), row.final.mean)

@@ -86,7 +86,7 @@ def sections(run: Records) -> list[Section]:
     flipped = wrong_labels.table(wrong_labels.detected(run))
     predictions = "Confusion and per-class accuracy" if run.metric.is_accuracy else "Predictions"
     return [
-        Section("Pruning and retraining", influence.pruned(run, run.metric, take("Pruning and retraining"))),
+        Section(influence.title_retraining(run), influence.pruned(run, run.metric, take("Pruning and retraining"))),
         Section("Overview", take("Overview")),
         Section("Results by owner", training.tabulate_owners(run.gains, run.alone_comparison)),
         Section("Training", [*training.curves(run), *take("Training")]),
@@ -128,7 +128,7 @@ def commands(run: Records) -> Commands:
     for stage in run.run_folder.list_stages():
         if stage.is_stage2 and stage.has_run and stage.path in compared:
             again = quote_word(stage.config_path) + "".join(own.values())
-            lines.append((f"python main.py --config {again}", f"the pruned run {stage.path.name}"))
+            lines.append((f"python main.py --config {again}", f"repeats {stage.path.name}"))
     task = run.config_file.get("task") or {}
     if run.summary and task.get("kind") != "language" and run.label_check is None:
         lines.append((f"python -m decentralized check_labels {quote_word(run.folder)}", "finds wrong labels"))

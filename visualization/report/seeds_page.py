@@ -16,7 +16,7 @@ from decentralized.utils.statistics import mean_interval, share_interval
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.owner_results import read_gains
 from decentralized.utils.stored.run_files import read_json
-from decentralized.utils.stored.sentences import describe_kept, name_pruning, spell_method
+from decentralized.utils.stored.sentences import KEEPING_ALL, describe_kept, name_pruning, spell_method
 from decentralized.utils.stored.stage_folders import first_stage
 from decentralized.visualization.drawing.measures import Measure
 from decentralized.visualization.plots.figures import find_pictures
@@ -26,7 +26,7 @@ from decentralized.visualization.reading.run_records import Records
 from decentralized.visualization.reading.stage_groups import UNFINISHED, StageGroup
 from decentralized.visualization.report import summary
 from decentralized.visualization.report.html_page import Cell, Commands, Headline, Report, Section, Table, Text, number
-from decentralized.visualization.report.influence import pruned
+from decentralized.visualization.report.influence import pruned, title_retraining
 from decentralized.visualization.report.training import faults, tabulate_owners
 from decentralized.visualization.report.wrong_labels import detected, say_detected_over_seeds
 
@@ -75,7 +75,7 @@ def report_of_seeds(folder: Path, seeds: Sequence[Path]) -> Report:
     )  # fmt: skip
     drawn = find_pictures(folder)
     sections = [
-        Section("Pruning and retraining", pruned(above, metric, drawn.pop("Pruning and retraining", []))),
+        Section(title_retraining(above), pruned(above, metric, drawn.pop("Pruning and retraining", []))),
         Section("Seeds", [table, *drawn.pop("Seeds", [])]),
         Section("Results by owner", tabulate_owners(read_gains(stage_folders), comparison)),
         # New sections; beside a single run in the same folder the other figures are of that run.
@@ -96,7 +96,9 @@ def tabulate_prunings(above: Records, metric: Measure, seeds: int) -> dict[str, 
     for record in above.comparisons:
         stages, values_S = record["runs"]["stage2"], record["figures"]["stage2"]
         if stages and values_S is not None and len(stages) == seeds:
-            name = f"{name_pruning(record)}, {describe_kept(AUTO if record['is_auto'] else record['ratio'])}"
+            name = name_pruning(record)
+            if record["algorithm"] not in KEEPING_ALL:
+                name += f", {describe_kept(AUTO if record['is_auto'] else record['ratio'])}"
             columns[name] = [
                 Cell(metric.text(value) + " (nothing removed)" * RunFolder(stage).is_stage1, value)
                 for stage, value in zip(stages, values_S.tolist(), strict=True)

@@ -8,6 +8,7 @@ from matplotlib.image import imread
 
 from decentralized.utils.stored.run_files import UsageError, read_metrics, write_json, write_predictions
 from decentralized.visualization import plot_utils
+from decentralized.visualization.drawing.paper_figure import fit_figure
 from decentralized.visualization.drawing.style import BLUE, GREY, RED
 from decentralized.visualization.plots.figures import plot_folder
 from decentralized.visualization.plots.pruning_plots import Stage, draw_all_comparisons, draw_comparison, prunings
@@ -176,14 +177,15 @@ def test_only_a_sheet_of_corrections_has_no_panel_for_random_pruning(folder):
     alone = draw_sheet(folder, correction)
     assert_legible(alone)
     assert alone.get_suptitle().startswith("Effect of correcting")
-    assert [axes.get_title("left") for axes in alone.axes[1:]] == ["Difference from stage 1"]
+    assert "random" not in alone.axes[1].get_title("left") and alone.axes[1].collections
     assert alone.axes[0].get_yticklabels()[-1].get_text() == "wrong labels replaced"
 
     mixed = draw_sheet(folder, correction, record())
-    assert len(mixed.axes) == 3 and not mixed.axes[1].texts
+    assert "random" in mixed.axes[1].get_title("left") and not mixed.axes[1].texts
+    assert alone.axes[2].get_title("left") == mixed.axes[2].get_title("left") == "Difference from stage 1"
 
     uncontrolled = draw_sheet(folder, record(control=None))
-    assert [text.get_text() for text in uncontrolled.axes[1].texts] == ["not measured"]
+    assert [text.get_text() for text in uncontrolled.axes[1].texts] == ["not recorded"]
 
 
 @pytest.mark.slow
@@ -192,3 +194,16 @@ def test_long_names_leave_room_for_the_captions(folder):
     figure.draw_without_rendering()
     for axes in figure.axes[1:]:
         assert axes.xaxis.label.get_window_extent().width < axes.bbox.width
+    _, left, right = fit_figure(figure, width=7).axes
+    assert "\n" in left.get_title("left")
+    assert not left.xaxis.label.get_window_extent().overlaps(right.xaxis.label.get_window_extent())
+
+
+@pytest.mark.slow
+def test_a_continued_correction_is_compared_with_as_many_steps(folder):
+    lead = {"over_equal_steps": [0.001, -0.003, 0.005]}
+    panel = draw_sheet(folder, record("relabel", 1.0, None, **lead)).axes[1]
+    assert panel.get_title("left") == "Difference from as many steps"
+    np.testing.assert_allclose(panel.collections[0].get_segments()[0][:, 0], [-0.3, 0.5])
+    assert len(draw_sheet(folder, record(**lead)).axes) == 3, "a random control has as many steps already"
+    assert not draw_sheet(folder, record("relabel", 1.0, None, is_continued=True)).axes[1].collections
