@@ -268,7 +268,7 @@ def name_pruning(pruning: Mapping[str, Any]) -> str:
 
 
 def name_stage2(record: Mapping[str, Any], method: str = "") -> str:
-    """Return the method of a stage 2, its share, and how its training differs. ``method`` names a control instead."""
+    """Return the method of a stage 2, its share, and how its training differs. ``method`` replaces its name."""
     parts = [method or name_pruning(record)]
     if record["algorithm"] not in KEEPING_ALL:
         parts.append(describe_kept(record["ratio"]))
