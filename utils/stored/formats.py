@@ -17,6 +17,7 @@
     14 (commit c759a81)
     15 (commit fd09e5d)
     16 (commit a5b39e7)
+    17 (not released yet)
 
 What an older version stored opens in every later one, and a run continues by the rules that it began with
 (``Execution.rules``), as does its replay. :class:`Rules` says from which format on a rule holds, and other files ask
@@ -32,7 +33,7 @@ from typing import Any
 
 from decentralized.utils.errors import UsageError
 
-FORMAT = 16
+FORMAT = 17
 
 
 class Since:
@@ -359,6 +360,11 @@ class Rules(int):
     has_reason_columns = Since(16)
     # after a stage 2 on all samples, cleaned.csv removes none; before, it kept the removals of the pruning before it
     has_removals_of_last_model = Since(16)
+
+    # a simple model that would cost too much beside the training is left out; before, all were fitted
+    has_affordable_simple_models = Since(17)
+    # DICE and Delete default to their published formulas where these predict retraining better; before, to the centred
+    has_formula_by_training = Since(17)
 
 
 def record_rules(rules: int) -> dict[str, int]:
