@@ -1,6 +1,8 @@
 """A result names the model to use, and what it cost."""
 
+import contextlib
 import re
+from types import SimpleNamespace
 
 import pytest
 
@@ -99,6 +101,27 @@ def test_the_outermost_part_counts_also_after_an_interruption(tmp_path, monkeypa
     times = stopwatch.read_times(tmp_path)
     assert times == [{"whole": 10, "controls": 3}]
     assert stopwatch.describe_shares(times) == "controls 30 %; loading, drawing and the rest 70 %"
+
+
+@pytest.mark.parametrize("parts, expected", [
+    ("training controls", {"training": 5, "controls": 2}),
+    ("training training", {"training": 7}),
+    ("choosing training controls", {"choosing": 7}),
+    ("controls training controls", {"controls": 7}),
+])  # fmt: skip
+def test_a_control_counts_as_such_inside_a_plain_training(tmp_path, monkeypatch, parts, expected):
+    clock = SimpleNamespace(now=0, monotonic=lambda: clock.now)
+    monkeypatch.setattr(stopwatch, "time", clock)
+    *outer_parts, inner_part = parts.split()
+    with stopwatch.time_command(tmp_path), contextlib.ExitStack() as blocks:
+        for part in outer_parts:
+            blocks.enter_context(stopwatch.count_time(part))
+        clock.now += 1
+        with stopwatch.count_time(inner_part):
+            clock.now += 2
+        clock.now += 4
+    [times] = stopwatch.read_times(tmp_path)
+    assert {part: times[part] for part in stopwatch.PARTS if part in times} == expected
 
 
 @pytest.mark.slow

@@ -31,13 +31,14 @@ Times = Mapping[str, float]  # seconds of the WHOLE command, and of its PARTS
 
 @dataclass
 class Stopwatch:
-    """Hold the times of the running command. ``plan``: a line that is said when its work begins."""
+    """Hold the times of the running command. ``plan``: a line that is said when its work begins. ``part``: the one
+    that is being counted."""
 
     folder: Path | None
     plan: str
     start: float
     seconds: dict[str, float] = field(default_factory=dict)
-    is_counting: bool = False
+    part: str | None = None
     has_trained: bool = False
 
     def read(self) -> Times:
@@ -68,7 +69,10 @@ def time_command(folder: Path | None, plan: str = "", is_quiet: bool = False) ->
 
 @contextlib.contextmanager
 def count_time(part: str) -> Iterator[None]:
-    """Count a block or a function as one of PARTS. The outermost part counts: a control's training is a control."""
+    """Count a block or a function as one of PARTS.
+
+    A training only counts as such if it serves no other part: a control's training is a control, and so are the simple
+    models at the end of a training. Of the other parts, the outermost counts."""
     watch = _running[-1] if _running else None
     if watch is None or watch.folder is None:
         yield
@@ -77,15 +81,20 @@ def count_time(part: str) -> Iterator[None]:
         say(watch.plan)
         watch.plan = ""
     watch.has_trained |= part == TRAINING
-    if watch.is_counting:
+    outer_part = watch.part
+    if outer_part not in (None, TRAINING):
         yield
         return
-    watch.is_counting, start = True, time.monotonic()
+    watch.part = part
+    start = time.monotonic()
     try:
         yield
     finally:
-        watch.is_counting = False
-        watch.seconds[part] = watch.seconds.get(part, 0.0) + time.monotonic() - start
+        seconds = time.monotonic() - start
+        watch.part = outer_part
+        watch.seconds[part] = watch.seconds.get(part, 0.0) + seconds
+        if outer_part:  # which will add the time of its whole block
+            watch.seconds[outer_part] = watch.seconds.get(outer_part, 0.0) - seconds
 
 
 def read_times(folder: Path) -> list[Times]:
