@@ -128,6 +128,7 @@ class Result:
     model_difference: in what the model file, or that of a seed, differs from the model that was tested
     owners: of the data, where they are the workers; by the run's model or, without a consensus, by their workers'
     compared_by: the metric of ``forecasts`` and ``leads``, where it is one of the ``others``
+    left_out_models: the names of the simple models that were too costly to fit
     own_value: the metric over the test samples of all owners that are workers, by the same models
     """
 
@@ -156,6 +157,7 @@ class Result:
     owners: list[OwnerResult] = field(default_factory=list)
     own_value: Annotated[Number | None, Key("own_test_{}")] = None
     compared_by: str | None = None
+    left_out_models: list[str] = field(default_factory=list)
 
     @classmethod
     def of(cls, summary: Mapping[str, Any], path: PathLike = "the summary") -> Result:
@@ -169,6 +171,7 @@ class Result:
             others={name: record.get(f"test_{name}", Number) for name in BESIDE if record.has(f"test_{name}")},
             forecasts=record.get(simple, dict[str, Number] | None) or {},
             leads={name: tuple(lead) for name, lead in (record.get("leads", dict[str, Estimate] | None) or {}).items()},
+            left_out_models=record.get("simple_models_left_out", list[str] | None) or [],
             owners=record.get("owners", list[OwnerResult] | None) or [],
             is_constant="constant_answer" in summary,
         )
