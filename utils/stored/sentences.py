@@ -149,7 +149,8 @@ def describe_trainings(trainings: Sequence[str], seeds: int, is_resumed: bool) -
 
 def compare_forecasts(result: Result) -> tuple[str, bool] | None:
     """Return how a model compares with simple models on the same samples, and whether it is better than all of them;
-    None where there are none. Without intervals there are only the values."""
+    None where there are none. Without intervals there are only the values. It is never better than all if one was
+    left out."""
     metric, own = result.metric, result.value
     if result.compared_by:
         metric = Metric(result.compared_by)
@@ -165,7 +166,19 @@ def compare_forecasts(result: Result) -> tuple[str, bool] | None:
         return f"test {values}", False
     parts = [f"{said} the {name} ({metric.format_change(result.leads[name])})" for name, said in relations.items()]
     text = f"the model is {' and '.join(parts)}; 95 % intervals over the test samples; {values}"
-    return text, set(relations.values()) == {BETTER}
+    return text, set(relations.values()) == {BETTER} and not result.left_out_models
+
+
+def describe_left_out_models(summary: Mapping[str, Any]) -> str:
+    """Return which simple models were too costly to fit, and how to add them; empty where there are none."""
+    names = Result.of(summary).left_out_models
+    if not names:
+        return ""
+    condition = "" if summary.get("team") else "with --resume, "  # a real owner always resumes
+    return (
+        f"the model is not compared with {' and '.join(names)}, which would take long to fit: add --all_simple_models; "
+        f"{condition}nothing is trained again"
+    )
 
 
 def relate_to_forecasts(result: Result) -> dict[str, str]:
