@@ -34,7 +34,7 @@ OF_FOLDER = ("results_dir", "run_name")  # flags of main.py
 OF_SIMULATION = (*OF_FOLDER, "device", "threads", "deterministic", "quiet")
 OF_OWNER = (
     "dataset_path", "corrections", "checked_labels", *OF_SIMULATION, "checkpoint_every", "plots", "compare_alone",
-    "log", "personal",
+    "log", "personal", "all_simple_models",
 )  # fmt: skip
 OF_PRUNING = ("dataset_path", *OF_SIMULATION, "checkpoint_every", "plots")  # those that --help shows
 OF_TEAM = (  # those that --help shows

@@ -38,7 +38,7 @@ from decentralized.peers.links.wire import Version
 from decentralized.peers.owner_folder import JOURNAL, MAILBOXES, open_owner_folder
 from decentralized.peers.owner_state import OwnerState
 from decentralized.peers.team_file import NEEDS_ALL_OWNERS, Team, check_gossip, configure_owner, describe_team
-from decentralized.training.measuring.final_result import write_model
+from decentralized.training.measuring.final_result import add_simple_models, write_model
 from decentralized.training.measuring.observers import check_logs
 from decentralized.training.measuring.run_end import FinalModels
 from decentralized.training.protocols import check_differentiable, find_derivative_obstacle, load_protocol
@@ -317,6 +317,7 @@ class OwnerRun:
     def train(self) -> None:
         """Make the remaining rounds, finish with the others, and write the results, unless all that is done."""
         if self._has_ended():
+            add_simple_models(self.job, self.run.stage1.path)
             return
         trainer = self._make_trainer()
         with trainer.open():

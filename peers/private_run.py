@@ -36,13 +36,19 @@ from decentralized.peers.owner_state import OwnerState
 from decentralized.peers.private import noisy_rounds
 from decentralized.peers.private.accounting import DELTA
 from decentralized.peers.private.budget import BudgetFile, Expense, describe_budget, describe_next_run
-from decentralized.peers.private.local_results import OwnFeatures, compute_own_features, write_local_results
+from decentralized.peers.private.local_results import (
+    OwnFeatures,
+    attach_samples,
+    compute_own_features,
+    write_local_results,
+)
 from decentralized.peers.private.noisy_scaling import Scaling, measure_features, measure_table
 from decentralized.peers.private.private_pool import OwnerPool, Persons, PrivatePool, SimulatedPool
 from decentralized.peers.private.private_samples import PrivateSamples, SampleForm, describe_form, read_private_samples
 from decentralized.peers.private.public_job import apply_scaling, build_public_job, make_row, write_public_model
 from decentralized.peers.team_file import Team, configure_owner, describe_team, get_privacy as get_privacy
 from decentralized.training.core.prepared_job import Job
+from decentralized.training.measuring.final_result import add_simple_models
 from decentralized.utils.args import Config
 from decentralized.utils.errors import UsageError, check_installed, show_text
 from decentralized.utils.process.notes import NoteKind, get_fact, get_kind
@@ -236,7 +242,10 @@ def finish_owner(team: Team, state: OwnerState, own: OwnFeatures, outcome: Outco
             "leaving": leaving,
         },
     )
-    if run.stage1.is_finished or not own.has_local_results:
+    if not own.has_local_results:
+        return
+    if run.stage1.is_finished:
+        add_simple_models(attach_samples(outcome.job, own, post), run.stage1.path)
         return
     team_result = {
         "owner": state.owner,

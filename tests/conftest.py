@@ -124,7 +124,7 @@ def pytest_runtest_protocol(item):
     with pytest.MonkeyPatch.context() as patch:
         if not item.get_closest_marker("simple_models"):
             name = "decentralized.training.measuring.final_result.predict_by_simple_models"
-            patch.setattr(name, lambda *_, quiet: {})
+            patch.setattr(name, lambda *_, quiet, budget: {})
         if not item.get_closest_marker("personal_models"):
             patch.setattr("decentralized.training.personal.all_owners.is_made_unasked", lambda _: False)
         if not item.get_closest_marker("pixels") and not item.get_closest_marker("browser"):

@@ -15,6 +15,7 @@ import numpy as np
 
 from decentralized.training.core.data_split import resolve_workers
 from decentralized.training.core.prepared_job import Execution, Job
+from decentralized.training.measuring.final_result import add_simple_models
 from decentralized.training.measuring.observers import check_logs
 from decentralized.training.protocols import check_algorithm, load_protocol
 from decentralized.training.setup.build import build
@@ -74,6 +75,8 @@ def prepare_run(
     distributed.run_on_rank_0(lambda: check_same_run(run_dir, job))
     if stored.config.epochs < config.epochs:
         return lengthen_run(job, run_dir, config.epochs)
+    if stored.is_finished:
+        distributed.run_on_rank_0(lambda: add_simple_models(job, run_dir))
     if config.personal and not distributed.run_on_rank_0(RunFolder(run_dir).personal_path.is_dir):
         return dataclasses.replace(job, config=dataclasses.replace(job.config, personal=True))  # which adds them
     return None if stored.is_finished else job
@@ -167,11 +170,16 @@ def summarize_seeds(summaries: list[dict[str, Any]]) -> dict[str, Any]:
         is_known = all(value is not None and math.isfinite(value) for value in values)
         summary[key] = statistics.mean(values) if is_known else None
         summary[f"{key}_std"] = statistics.stdev(values) if is_known else None
+    left_out = list(dict.fromkeys(name for one in summaries for name in one.get("simple_models_left_out", ())))
+    if left_out:  # by any seed
+        summary["simple_models_left_out"] = left_out
     for kind in ("simple_forecasts", "simple_models"):
         if all(kind in one for one in summaries):
-            summary[kind] = {name: statistics.mean(one[kind][name] for one in summaries) for name in first[kind]}
+            names = [name for name in first[kind] if name not in left_out]
+            summary[kind] = {name: statistics.mean(one[kind][name] for one in summaries) for name in names}
     if all("leads" in one for one in summaries):  # seeds share the test samples, so their intervals hardly shrink
-        leads = {name: np.array([one["leads"][name] for one in summaries], dtype=float) for name in first["leads"]}
+        names = [name for name in first["leads"] if name not in left_out]
+        leads = {name: np.array([one["leads"][name] for one in summaries], dtype=float) for name in names}
         summary["leads"] = {name: leads_S3.mean(0).tolist() for name, leads_S3 in leads.items()}
     if all("owners" in one for one in summaries):
         summary |= average_owners(summaries, f"test_{metric.name}")

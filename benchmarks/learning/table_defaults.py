@@ -61,7 +61,7 @@ def measure_split(name: str, cells: pd.DataFrame, split: int, options: Options) 
     label, file = LABELS.get(name, "target"), options.folder / f"{name}-{split}.csv"
     cells.assign(split=np.where(is_test, "test", "train")).to_csv(file, index=False)
     words = ["--dataset_path", str(file), "--label_column", label, "--seed", str(split), *options.further]
-    words += ["--results_dir", str(options.folder), "--run_name", file.stem]
+    words += ["--results_dir", str(options.folder), "--run_name", file.stem, "--all_simple_models"]
     begun, folder = time.process_time(), RunFolder(options.folder / file.stem)
     run_quietly(main_command.main, words)
     seconds, summary = time.process_time() - begun, read_json(folder.stage1.summary_path)

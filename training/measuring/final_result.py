@@ -6,6 +6,7 @@ Legend: D floats a row, C outputs, m test samples.
 from __future__ import annotations
 
 import itertools
+import math
 import warnings
 from collections.abc import Mapping, Sequence
 from functools import partial
@@ -27,16 +28,28 @@ from decentralized.training.measuring.model_check import check_model_file
 from decentralized.training.measuring.own_tests import save_alone_tests, save_personal_tests
 from decentralized.training.measuring.owner_figures import Answers, compute_answers, measure_owners
 from decentralized.training.measuring.run_end import RunEnd
+from decentralized.training.measuring.simple_costs import choose_budget
 from decentralized.training.measuring.simple_models import predict_by_simple_models
 from decentralized.training.personal.all_owners import make_personal_models
 from decentralized.training.personal.owners import Owner
 from decentralized.training.setup.privacy import spent, steps_made
 from decentralized.utils.errors import ConstantAnswerWarning
+from decentralized.utils.process.progress import say_once
 from decentralized.utils.statistics import FEWEST_TO_COMPARE, paired_interval
 from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.run_files import write_confusion, write_json, write_predictions
+from decentralized.utils.stored.run_files import (
+    read_predictions,
+    read_result,
+    write_confusion,
+    write_json,
+    write_predictions,
+)
 from decentralized.utils.stored.run_result import Interval
-from decentralized.utils.stored.sentences import describe_constant_answer, describe_model_difference
+from decentralized.utils.stored.sentences import (
+    describe_constant_answer,
+    describe_left_out_models,
+    describe_model_difference,
+)
 from decentralized.workers.engines.row_layout import constants_of
 from decentralized.workers.worker_vision import Fleet
 
@@ -81,9 +94,10 @@ def measure_balanced_lead(a_m: np.ndarray, b_m: np.ndarray, targets_m: np.ndarra
     return mean, mean - half, mean + half
 
 
-def compare_with_simple_models(job: Job, predicted_m: np.ndarray | None) -> dict[str, Any]:
+def compare_with_simple_models(job: Job, predicted_m: np.ndarray | None, budget: float = math.inf) -> dict[str, Any]:
     """Return what summary.json says of simple models that learn from the same samples, and of the lead over them that
-    the model with these predictions has (None: the result is a mean over several models)."""
+    the model with these predictions has (None: the result is a mean over several models). ``budget``: the seconds that
+    they may take."""
     data, targets_m = job.dataset, job.dataset.test_targets_m.numpy()
     ids = job.train_ids[job.sample_weights_n[job.train_ids] > 0]
     rules = job.execution.rules
@@ -91,24 +105,43 @@ def compare_with_simple_models(job: Job, predicted_m: np.ndarray | None) -> dict
     # model that misses the rare classes.
     is_weighted = job.config.class_weights and rules.has_weighted_simple_models
     key = "simple_models"
+    fit_models = partial(predict_by_simple_models, data, ids, quiet=job.config.quiet, budget=budget)
+    outcomes: Mapping[str, np.ndarray | None]
     if is_weighted:
         weights_n = job.samples.task.weights(job.samples.targets_n).cpu()[ids].numpy()
-        predictions = predict_by_simple_models(data, ids, weights_n, quiet=job.config.quiet)
-    elif rules.has_simple_forecasts and (predictions := simple_models.predict_by_simple_forecasts(data, ids)):
+        outcomes = fit_models(weights_n)
+    elif rules.has_simple_forecasts and (outcomes := simple_models.predict_by_simple_forecasts(data, ids)):
         key = "simple_forecasts"
     else:
-        predictions = predict_by_simple_models(data, ids, quiet=job.config.quiet) if rules.has_simple_models else {}
+        outcomes = fit_models() if rules.has_simple_models else {}
+
+    comparison: dict[str, Any] = {}
+    if left_out := [name for name, one_m in outcomes.items() if one_m is None]:
+        comparison["simple_models_left_out"] = left_out
+    predictions = {name: one_m for name, one_m in outcomes.items() if one_m is not None}
     if not predictions:
-        return {}
+        return comparison
 
     score = simple_models.score_balanced_accuracy if is_weighted else data.task.score
-    comparison: dict[str, Any] = {key: {name: score(one_m, targets_m) for name, one_m in predictions.items()}}
+    comparison[key] = {name: score(one_m, targets_m) for name, one_m in predictions.items()}
     if is_weighted:
         comparison["compared_by"] = "balanced_accuracy"
     if predicted_m is not None and len(targets_m) >= FEWEST_TO_COMPARE:
         lead = measure_balanced_lead if is_weighted else partial(measure_lead, data.task)
         comparison["leads"] = {name: list(lead(predicted_m, one_m, targets_m)) for name, one_m in predictions.items()}
     return comparison
+
+
+def add_simple_models(job: Job, run_dir: Path) -> None:
+    """Give a finished run the simple models that it has left out, if ``--all_simple_models`` asks for them."""
+    if not job.config.all_simple_models:
+        return
+    stage = RunFolder(run_dir)
+    summary = read_result(run_dir)
+    if stage.is_alone or not summary.pop("simple_models_left_out", None):
+        return
+    predicted_m = read_predictions(run_dir)[1] if stage.predictions_path.is_file() else None
+    write_json(stage.summary_path, summary | compare_with_simple_models(job, predicted_m))
 
 
 def find_constant_answer(job: Job, predicted_m: np.ndarray) -> str | None:
@@ -192,7 +225,12 @@ def save_result(
         summary["commonest"] = commonest
     if is_one_model and job.execution.rules.has_guessing_check and is_guessing(data, summary):
         summary["is_guessing"] = True
-    summary |= compare_with_simple_models(job, predicted_m if is_one_model else None)
+    stage = RunFolder(run_dir)
+    budget = choose_budget(job, stage, end.epochs)
+    summary |= compare_with_simple_models(job, predicted_m if is_one_model else None, budget)
+    is_comparison_shown = not (stage.is_alone or stage.is_stage2)
+    if is_comparison_shown and "simple_models_left_out" in summary:
+        say_once(describe_left_out_models(summary))
     write_model(job, fleet, model_1D, RunFolder(run_dir).model_path)
     if (difference := check_model_file(job, model_1D, RunFolder(run_dir).model_path)) is not None:
         summary["model_difference"] = difference

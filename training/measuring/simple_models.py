@@ -6,7 +6,9 @@ Legend: n training samples, m test samples, C labels, T steps, F features, K inp
 
 from __future__ import annotations
 
+import math
 import warnings
+from dataclasses import dataclass
 from functools import partial
 from typing import Any
 
@@ -21,57 +23,98 @@ from decentralized.data.tasks.classification import Classification
 from decentralized.data.tasks.multilabel import UNKNOWN, Multilabel
 from decentralized.data.tasks.regression import Regression
 from decentralized.data.tasks.task import Task
+from decentralized.training.measuring import simple_costs
 from decentralized.utils.process.progress import say_once
+from decentralized.utils.stored.stopwatch import CONTROLS, count_time
 
 MOST_EXACT_WORK = 4e5  # rows x features x trees of an iteration, up to which exact boosting takes a few seconds
 MOST_TERMS = 50_000  # words, and as many runs of letters
 
 
+@dataclass(frozen=True)
+class Variant:
+    """Hold a model of scikit-learn, and the seconds that it is estimated to take. Variants of a model share a name."""
+
+    name: str
+    model: Any
+    seconds: float
+
+
 def predict_by_simple_models(
-    data: Dataset, train_ids: Tensor, weights_n: np.ndarray | None = None, quiet: bool = True
-) -> dict[str, np.ndarray]:
-    """Fit each simple model to these samples, and return its predictions for the test samples by its name.
+    data: Dataset, train_ids: Tensor, weights_n: np.ndarray | None = None, quiet: bool = True, budget: float = math.inf
+) -> dict[str, np.ndarray | None]:
+    """Fit each simple model to these samples, and return its predictions for the test samples by its name. They are
+    None for a model that is left out, because all would take more seconds than the ``budget``.
 
     Only tables and classified texts have such models. Of two with one name the better one counts: the network must
     beat both. ``weights_n`` balances the classes; with it, better means a higher balanced accuracy.
     """
     has_classes = isinstance(data.task, Classification | Multilabel)
-    if data.reading.get("kind") == "table":
-        inputs_n = data.inputs_n[train_ids].flatten(1).numpy()
-        inputs_m = data.test_inputs_m.flatten(1).numpy()
-        models = _list_table_models(data, has_classes, cell_count=inputs_n.size)
-    elif data.vocabulary and has_classes:
-        inputs_n = np.array(texts_of(data, data.inputs_n[train_ids]), dtype=object)
-        inputs_m = np.array(texts_of(data, data.test_inputs_m), dtype=object)
-        models = [("logistic regression", make_text_model())]
-    else:
+    if data.reading.get("kind") != "table" and not (data.vocabulary and has_classes):
         return {}
     targets_n = data.targets_n[train_ids].numpy()
     if isinstance(data.task, Classification) and len(np.unique(targets_n)) < 2:
         return {}
 
-    if not quiet:
-        say_once(f"fitting {' and '.join(dict(models))} for comparison")
-    predictions: dict[str, list[np.ndarray]] = {}
-    for name, model in models:
-        with warnings.catch_warnings(action="ignore"):  # it has not converged, which does not matter here
-            predicted_m = _fit_and_predict(model, data.task, inputs_n, targets_n, weights_n, inputs_m)
-        predictions.setdefault(name, []).append(predicted_m)
-    is_balanced = weights_n is not None
-    return {name: _choose_best(candidates, data, is_balanced) for name, candidates in predictions.items()}
+    with count_time(CONTROLS):
+        inputs_n = read_inputs(data, data.inputs_n[train_ids])
+        inputs_m = read_inputs(data, data.test_inputs_m)
+        variants = list_variants(data, inputs_n)
+        names = choose_affordable_models(variants, budget)
+        if names and not quiet:
+            say_once(f"fitting {' and '.join(names)} for comparison")
+        predictions: dict[str, np.ndarray | None] = {variant.name: None for variant in variants}
+        for name in names:
+            models = [variant.model for variant in variants if variant.name == name]
+            with warnings.catch_warnings(action="ignore"):  # it has not converged, which does not matter here
+                candidates = [
+                    _fit_and_predict(model, data.task, inputs_n, targets_n, weights_n, inputs_m) for model in models
+                ]
+            predictions[name] = _choose_best(candidates, data, is_balanced=weights_n is not None)
+    return predictions
 
 
-def _list_table_models(data: Dataset, has_classes: bool, cell_count: int) -> list[tuple[str, Any]]:
-    """List the models for a table of so many training cells, with their names. Variants of a model share its name."""
-    models = list(make_table_models(has_classes).items())
-    is_binary = isinstance(data.task, Classification) and data.task.num_outputs == 2
-    trees_per_iteration = 1 if is_binary else data.task.num_outputs
-    if cell_count * trees_per_iteration <= MOST_EXACT_WORK:
-        models.append(("gradient boosting", make_exact_boosting(has_classes)))
+def read_inputs(data: Dataset, inputs_k: Tensor) -> np.ndarray:
+    """Return samples as scikit-learn takes them: the rows of a table, or texts."""
+    if data.reading.get("kind") == "table":
+        return inputs_k.flatten(1).numpy()
+    return np.array(texts_of(data, inputs_k), dtype=object)
+
+
+def list_variants(data: Dataset, inputs_n: np.ndarray) -> list[Variant]:
+    """List the variants of all simple models for these training samples, those of the linear model first."""
+    task = data.task
+    if data.reading.get("kind") != "table":
+        seconds = simple_costs.estimate_text_model(inputs_n, task, most_terms=2 * MOST_TERMS)
+        return [Variant("logistic regression", make_text_model(), seconds)]
+
+    has_classes = isinstance(task, Classification | Multilabel)
+    (linear_name, linear), (trees_name, trees) = make_table_models(has_classes).items()
+    if has_classes:
+        linear_seconds = simple_costs.estimate_logistic_regression(inputs_n, task)
+    else:
+        linear_seconds = simple_costs.estimate_linear_regression(inputs_n)
+    variants = [Variant(linear_name, linear, linear_seconds)]
     if data.reading.get("is_robust"):
-        name, linear_pipeline = models[0]
-        models.append((name, scale_robustly(linear_pipeline[-1], data)))
-    return models
+        variants.append(Variant(linear_name, scale_robustly(linear[-1], data), linear_seconds))
+    variants.append(Variant(trees_name, trees, simple_costs.estimate_histogram_boosting(inputs_n, task)))
+    if inputs_n.size * simple_costs.count_outputs(task) <= MOST_EXACT_WORK:
+        seconds = simple_costs.estimate_exact_boosting(inputs_n, task)
+        variants.append(Variant(trees_name, make_exact_boosting(has_classes), seconds))
+    return variants
+
+
+def choose_affordable_models(variants: list[Variant], budget: float) -> list[str]:
+    """Return the names of the models that together take less than ``budget`` seconds; earlier ones are preferred.
+
+    A model is fitted with all its variants or not at all, because with fewer it would be easier to beat."""
+    names = []
+    for name in dict.fromkeys(variant.name for variant in variants):
+        seconds = sum(variant.seconds for variant in variants if variant.name == name)
+        if seconds < budget:
+            names.append(name)
+            budget -= seconds
+    return names
 
 
 def _fit_and_predict(
@@ -189,7 +232,9 @@ def predict_by_simple_forecasts(data: Dataset, train_ids: Tensor) -> dict[str, n
     """Return both forecasts [m, H] for the test samples; nothing where samples are not series."""
     if not isinstance(data.task, Regression) or data.order_n is None or data.pictures:
         return {}
-    stays_mH, linear_mH = data.test_targets_m[:, 1].double(), linear_regression(data, train_ids)
+    stays_mH = data.test_targets_m[:, 1].double()
+    with count_time(CONTROLS):
+        linear_mH = linear_regression(data, train_ids)
     return {"last value": stays_mH.numpy(), "linear regression": linear_mH.numpy()}
 
 

@@ -98,6 +98,11 @@ class RecordFlags:
         None, help="after training, fit a personal model for each worker to its own samples (default: on if the "
         "workers are named owners)", changes_results=False,
     )
+    all_simple_models: bool = flag(
+        False, help="for tables and texts: compare the model with all simple models, even if they take long to fit "
+        "(default: only with those that take about ten seconds together, or half as long as the training)",
+        changes_results=False,
+    )
     log: tuple[str, ...] = flag(
         (), help="also log the metrics for TensorBoard, or for Weights & Biases in its offline mode",
         choices=("tensorboard", "wandb"), changes_results=False,

@@ -61,6 +61,8 @@ def summarize(run: Records) -> list[Text]:
         is_worse = sentences.WORSE in sentences.relate_to_forecasts(run.result).values()
         kind = "good" if compared[1] else "bad" if is_worse else "unknown"
         found.append(Text(f"{compared[0][0].upper()}{compared[0][1:]}.", kind))
+    if run.summary and (left_out := sentences.describe_left_out_models(run.summary)):
+        found.append(Text(f"{left_out[0].upper()}{left_out[1:]}."))
     found += [*training.faults(run), *training.on_purpose(run)]
     if privacy := run.result.privacy:
         guarantee = sentences.describe_privacy(privacy).capitalize()
