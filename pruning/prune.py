@@ -27,6 +27,7 @@ from decentralized.pruning.stage2.stage2_run import Trained, train_by_plan
 from decentralized.pruning.stage2.stage_comparison import describe_judging, describe_training_change
 from decentralized.pruning.stage2_results import publish_stage2
 from decentralized.training.core.validation_set import advise_more_validation
+from decentralized.training.scoring.formulas import is_centred
 from decentralized.training.scoring.own_methods import describe_formula
 from decentralized.training.scoring.reliability import doubt_scores
 from decentralized.training.scoring.score_cache import load_scores, select_fold
@@ -123,7 +124,7 @@ def write_node_view(stage1: Stage1, method: str) -> Path:
     sums_N = torch.zeros(stage1.run.num_workers, dtype=torch.float64)
     sums_N.index_add_(0, worker_n[is_held], scores_n[is_held])
     table = None
-    if method == "dice" and config.plots and config.is_centred(method):
+    if method == "dice" and config.plots and is_centred(config, method):
         table = score_centred_pairs(stage1.run, stage1.job.objective).tolist()
     elif method == "dice" and config.plots:
         steps = len(select_steps(stage1.run.num_steps, config.dice_hops, config.dice_rounds))

@@ -14,7 +14,8 @@ mixing matrix. w_i is the weight of the sample in training, and q_j = 1/N that o
 can name one worker instead). A scored step stands for S_t steps of the training.
 
 DICE and Delete have two formulas each (--score_formula). Their sections give the published ones. The last section gives
-our centred ones, the default of new runs, and says how and why they differ.
+our centred ones, and says how and why they differ. They are the default unless the training is short
+(training/scoring/formulas.py).
 
 DICE and Delete take a sample's gradient in evaluation mode. So unlike the real step, it omits BatchNorm's batch
 statistics. The effect on the ranks was not measured.
@@ -446,6 +447,7 @@ DELETE = Method(
 #
 # Point 2 brings most of the gain if the rate decays (docs/measurements/influence-results.md). Single predictions, real
 # owners and payments keep the published formulas. So does a method whose hops, rounds or checkpoints a flag changes.
+# So does a short training: there the early steps still count, and the published sums predict a retraining better.
 
 # beta. The error swings less than the loss. Subtracting the gradient of the training error instead hides wrong labels.
 CENTRING = {"loss": 1.0, "error": 0.1}

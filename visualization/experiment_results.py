@@ -43,7 +43,8 @@ class Entry:
     @property
     def label(self) -> str:
         """Return the name of its column in the printed table, and of its curve."""
-        return sentences.spell_method(self.method, any(record.get("is_centred") for record in self.records_S))
+        formulas = {record.get("is_centred") for record in self.records_S} - {None}
+        return sentences.spell_method(self.method, formulas.pop() if len(formulas) == 1 else None)
 
     @property
     def values_S(self) -> list[float]:

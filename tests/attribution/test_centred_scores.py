@@ -12,6 +12,7 @@ from decentralized import main_pruned
 from decentralized.attribution.dice import score_centred_pairs
 from decentralized.attribution.method import Options, score_samples
 from decentralized.training.core.final_pass import attach_network
+from decentralized.training.scoring.formulas import is_centred
 from decentralized.training.scoring.recorded_run import RecordedRun
 from decentralized.training.scoring.stage1 import open_stage1
 from decentralized.training.scoring.training_draw import draw_training_samples
@@ -21,6 +22,8 @@ from decentralized.utils.stored.score_files import name_with_formula
 from decentralized.visualization.reading.compared_stages import choose_compared_stages
 from tests.command import arguments, load, prune, refused, train
 from tests.runs import digits_job, recorded
+
+LONG = "--momentum", 0.99  # so that a few steps default to the centred formulas
 
 
 def open_run(stage, **flags):
@@ -71,7 +74,7 @@ def test_the_draw_follows_the_weights_of_the_training(flags):
 
 
 def test_a_plain_run_is_not_replayed_unless_its_models_are_missing(tmp_path):
-    stage = train(tmp_path, "--epochs", 4)
+    stage = train(tmp_path, *LONG, "--epochs", 4)
     with pytest.MonkeyPatch.context() as patch:
         patch.delattr(RecordedRun, "_advance")
         scores = {method: open_run(stage, threads=1).scores(method)[0] for method in ("dice", "delete")}
@@ -85,7 +88,7 @@ def test_a_plain_run_is_not_replayed_unless_its_models_are_missing(tmp_path):
 
 @pytest.mark.parametrize("method", ["dice", "delete"])
 def test_an_interrupted_scoring_ends_with_the_same_scores(tmp_path, method):
-    stage = train(tmp_path, "--epochs", 4)
+    stage = train(tmp_path, *LONG, "--epochs", 4)
     expected = open_run(stage, threads=1).scores(method)[0]
     shutil.rmtree(stage.parent / "influence")
     training_gradient = RecordedRun.training_gradient
@@ -103,7 +106,7 @@ def test_an_interrupted_scoring_ends_with_the_same_scores(tmp_path, method):
 
 @pytest.mark.slow
 def test_both_formulas_stand_side_by_side(tmp_path, capsys):
-    flags = "--pruning_algorithm dice --train_ratio 0.7 --no-control".split()
+    flags = [*LONG, *"--pruning_algorithm dice --train_ratio 0.7 --no-control".split()]
     prune(tmp_path, *flags)
     run = prune(tmp_path, *flags, "--score_formula", "published")
     for text in capsys.readouterr().out, " ".join(choose_compared_stages([run])):
@@ -124,14 +127,14 @@ def test_both_formulas_stand_side_by_side(tmp_path, capsys):
 
 @pytest.mark.slow
 def test_older_runs_ledgers_and_the_options_of_the_papers_keep_the_published_formula(tmp_path):
-    old = train(tmp_path, "--rules", 15, name="old")
-    assert not open_run(old).config.is_centred("dice")
+    old = train(tmp_path, *LONG, "--rules", 15, name="old")
+    assert not is_centred(open_run(old).config, "dice")
     assert open_run(old, score_formula="centred").scores("dice")[1].name == "dice_centred.zarr"
-    assert not open_run(train(tmp_path), dice_rounds=2).config.is_centred("dice")
-    assert open_run(tmp_path / "run", dice_rounds=2).config.is_centred("delete")
-    paid = train(tmp_path, "--ledger", tmp_path / "ledger", name="paid")
-    assert not open_run(paid).config.is_centred("dice")
-    folder = prune(tmp_path, "--pruning_algorithm", "dice", "--no-control", name="paid")
+    assert not is_centred(open_run(train(tmp_path, *LONG), dice_rounds=2).config, "dice")
+    assert is_centred(open_run(tmp_path / "run", dice_rounds=2).config, "delete")
+    paid = train(tmp_path, *LONG, "--ledger", tmp_path / "ledger", name="paid")
+    assert not is_centred(open_run(paid).config, "dice")
+    folder = prune(tmp_path, *LONG, "--pruning_algorithm", "dice", "--no-control", name="paid")
     assert "is_centred" not in load(folder / "comparison.json")
 
 
@@ -146,9 +149,10 @@ def test_wrong_labels_score_low_with_groups_owners_gaps_and_class_weights(tmp_pa
     wines.to_csv(tmp_path / "wines.csv", index=False)
     flags = "--group_column barrel --owner_column cellar --partition natural --class_weights balanced --model mlp"
     flags += f" --epochs 8 --pruning_algorithm {method} --train_ratio 0.8 --no-control --no-plots --run_name wines"
+    flags += " --score_formula centred"
     paths = "--dataset_path", str(tmp_path / "wines.csv"), "--results_dir", str(tmp_path)
     assert main_pruned.main([*paths, *flags.split()]) == 0
     table = pd.read_csv(tmp_path / "wines/scores.csv")
     is_wrong = table["source"].str.endswith("2")  # the first row is line 2
-    ranks = table[f"score_{method}"].rank(pct=True)
+    ranks = table[f"score_{method}_centred"].rank(pct=True)
     assert ranks.notna().all() and ranks[is_wrong].mean() < 0.35

@@ -42,7 +42,7 @@ def test_an_experiment_shows_both_losses_with_grey_controls(tmp_path):
     assert [axes.get_ylabel().split()[0] for axes in figure.axes] == ["test", "training"]
     for axes in figure.axes:
         coloured = [line.get_label() for line in axes.lines if len(set(to_rgb(line.get_color()))) > 1]
-        assert coloured == ["IF", "centred DICE"] and len(axes.lines) == 6
+        assert coloured == ["IF", "published DICE"] and len(axes.lines) == 6
         assert locate_epoch(axes, 4) == pytest.approx(0.5)
 
 

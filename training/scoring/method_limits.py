@@ -22,7 +22,7 @@ from decentralized.networks.architectures.smooth import ENLARGED, has_batch_norm
 from decentralized.training.core.data_split import load_data
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.protocols import find_derivative_obstacle, load_protocol
-from decentralized.training.scoring import own_methods
+from decentralized.training.scoring import formulas, own_methods
 from decentralized.utils.config.defaults import OF_NETWORKS
 from decentralized.utils.config.network_defaults import is_fine_tuning
 from decentralized.utils.config.pruning_flags import PruningConfig
@@ -32,7 +32,7 @@ from decentralized.utils.registry import AUTO, DEEP_METHOD, EXACT_METHOD, NETWOR
 SMOOTH = 0.3  # below it the LDS of cascade was mostly below 0.8, above it mostly above
 KINKS = {"relu", "relu_", "leaky_relu", "leaky_relu_", "hardtanh", "hardtanh_", "max_pool2d_with_indices"}
 # A distance: learning rate / (1 - momentum) x steps. Digits and Fashion-MNIST: up to 160 the LDS of cascade was 0.7 and
-# more, from 400 on at most 0.54; that of dice and delete was above 0.5 up to 8, and below from 11 on.
+# more, from 400 on at most 0.54; that of the published dice and delete was above 0.5 up to 8, and below from 11 on.
 FARTHEST, FARTHEST_FIRST_ORDER = 250, 10
 FARTHEST_CONVERTED = 2  # BatchNorm and --smooth_layers, after division by ENLARGED**2: 0.9 was predictable, 4.7 not
 GENTLE_STEP = 0.005  # learning rate / (1 - momentum) of a fine-tuning: the LDS was 0.96, and 0.72 at twice that
@@ -125,7 +125,7 @@ def select_options(config: PruningConfig, method: str = "") -> Options:
     """Return the options of a configuration that are about scoring. Without a method, formulas are as published."""
     names = {field.name for field in dataclasses.fields(Options)}
     values = {name: value for name, value in vars(config).items() if name in names and value is not None}
-    return Options(**values, own=own_methods.list_own_options(config), is_centred=config.is_centred(method))
+    return Options(**values, own=own_methods.list_own_options(config), is_centred=formulas.is_centred(config, method))
 
 
 def doubt_flags(
@@ -135,12 +135,15 @@ def doubt_flags(
     limits = get_limits(method)
     if not limits.needs_smooth_training:
         return None
+    if formulas.is_centred(config, method) and not config.only_explains:  # explanations use the published formulas
+        return formulas.TOO_SHORT if formulas.is_short(config) else formulas.TOO_LONG
     distance = config.lr / (1 - config.momentum) * steps
     if config.smooth_layers and job.execution.rules.has_enlarged_weights and has_batch_norm(job.model):
         distance /= ENLARGED**2  # a step turns larger weights less, and has a smaller gradient there
-    is_sgd = config.optimizer in ("sgd", "nesterov")
-    if limits.needs_short_training and is_sgd and distance > FARTHEST_FIRST_ORDER:
-        return "dice and delete suit only short trainings; use cascade or kfac"
+    is_sgd = formulas.uses_sgd(config)
+    is_long = distance > FARTHEST_FIRST_ORDER if is_sgd else config.lr * steps > formulas.FARTHEST_WITH_ADAM
+    if limits.needs_short_training and is_long:
+        return formulas.TOO_LONG
     if smoothness is not None:
         return None if smoothness >= SMOOTH else f"the metasmoothness of this run is {smoothness:.2f}; use kfac"
     if reason := find_rough_part(job):

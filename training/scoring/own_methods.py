@@ -14,9 +14,10 @@ from pathlib import Path
 from typing import Any
 
 from decentralized.attribution.method import choose_method_options
+from decentralized.training.scoring import formulas
 from decentralized.training.storage.resolve import find_pruning_folder
 from decentralized.training.storage.run_folder import format_own_text
-from decentralized.utils.config.pruning_flags import WITH_TWO_FORMULAS, PruningConfig
+from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.digest import digest_json
 from decentralized.utils.errors import UsageError
 from decentralized.utils.registry import (
@@ -62,9 +63,7 @@ def label_method(config: PruningConfig, method: str) -> str:
 def name_with_options(config: PruningConfig, method: str) -> str:
     """Return the name of a method with its options, which is the same in every run."""
     if not is_of_user(INFLUENCE, method):
-        if method in WITH_TWO_FORMULAS and config.score_formula not in (None, config.choose_default_formula(method)):
-            return f"{method}_{config.score_formula}"
-        return method
+        return formulas.name_formula(config, method)
     if is_own(method):
         name = short(method).replace(".py:", ".")
     elif method in RESERVED:
@@ -78,10 +77,15 @@ def name_with_options(config: PruningConfig, method: str) -> str:
 
 
 def describe_formula(config: PruningConfig, label: str) -> dict[str, bool]:
-    """Return what records say of centred scores. ``label``: the name of a method in records."""
+    """Return what records say of the formula. ``label``: the name of a method in records."""
     method = label.removesuffix("_centred")
-    is_centred = config.is_centred(method) and not is_of_user(INFLUENCE, method)
-    return {"is_centred": True} if is_centred else {}
+    if not formulas.has_two_formulas(method):
+        return {}
+    if formulas.is_centred(config, method):
+        return {"is_centred": True}
+    if formulas.is_published_by_length(config):  # older records lack the entry, and must stay equal to resume
+        return {"is_centred": False}
+    return {}
 
 
 def digest_method(method: str) -> str | None:

@@ -35,6 +35,7 @@ from decentralized.training.core.prepared_job import Job
 from decentralized.training.core.validation_set import advise_more_validation
 from decentralized.training.measuring.guessing import is_guessing
 from decentralized.training.scoring import retrain
+from decentralized.training.scoring.formulas import describe_doubt, name_formula
 from decentralized.training.scoring.method_limits import (
     SMOOTH,
     choose_explainer,
@@ -122,7 +123,7 @@ def warn_of_flags(
     for method in sorted(pruning | ({explainer} if explainer else set())):
         if reason := doubt(method):
             doubts.setdefault(reason, []).append(spell_method(method))
-    lines = [f"scores of {', '.join(names)} are unlikely to predict retraining: {why}" for why, names in doubts.items()]
+    lines = [describe_doubt(names, why) for why, names in doubts.items()]
     ratios = [*config.sweep, *([config.train_ratio] if config.prunes_by in pruning and not config.chooses else [])]
     removed = 1 - min((ratio for ratio in ratios if ratio != AUTO), default=1) ** (1 / config.prune_steps)
     if pruning and removed >= MOST_REMOVED:
@@ -182,7 +183,7 @@ def read_audited_lds(stage1: Stage1, method: str) -> tuple[float, float] | None:
         judged_by = {name: record[name] for name in ("target", "objective") if name in record}
         if record["run"] != stage1.job.identity["digest"] or judged_by != describe_objective(stage1.config):
             return None
-        found = record["methods"][method]
+        found = record["methods"][name_formula(stage1.config, method)]
         return relate_to_ceiling(float(found["lds"]), float(found["interval"][0]), record.get("ceiling"))
     except (UsageError, KeyError, TypeError, IndexError, ValueError):  # it is damaged, or of another version
         return None

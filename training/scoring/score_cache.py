@@ -23,7 +23,7 @@ from decentralized.attribution.method import Options, load_method, score_samples
 from decentralized.data.dataset_loader import Dataset
 from decentralized.data.display import describe_inputs
 from decentralized.training.core.prepared_job import Job
-from decentralized.training.scoring import own_methods, scoring_needs
+from decentralized.training.scoring import formulas, own_methods, scoring_needs
 from decentralized.training.scoring.method_limits import check_classes, check_method, select_options
 from decentralized.training.scoring.recorded_run import RecordedRun
 from decentralized.utils.config.pruning_flags import PruningConfig
@@ -70,6 +70,7 @@ def load_scores(stage1: ScoredRun, method: str, fold: tuple[int, int] | None = N
     under the same settings. ``fold`` (f, F): by the f-th of F folds of the validation set."""
     run, config = stage1.run, stage1.config
     check_method(config, method)
+    formulas.announce_formula(config, method)
     settings = list_score_settings(stage1, method)
     if fold is not None:
         settings["fold"] = list(fold)

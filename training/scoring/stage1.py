@@ -64,6 +64,7 @@ from decentralized.utils.errors import UsageError
 from decentralized.utils.process.progress import bar, say, within
 from decentralized.utils.registry import INFLUENCE, Share, is_of_user
 from decentralized.utils.stored.folder_reader import RunFolder
+from decentralized.utils.stored.formats import Rules
 from decentralized.utils.stored.run_files import read_result
 
 FEW_VALIDATION_SAMPLES = 30
@@ -181,6 +182,9 @@ def open_stage1(config: PruningConfig, introduce: Introduce | None = None) -> St
         raise UsageError(obstacle)
     objective = choose_objective(found.config, found.job)
     config = dataclasses.replace(select_methods(found.config), objective=objective)
+    last_centred = Rules.before("has_formula_by_training")
+    if config.rules is None and found.job.execution.rules <= last_centred:  # a program has not resolved its settings
+        config = dataclasses.replace(config, rules=int(last_centred))
     job = dataclasses.replace(found.job, objective=objective)
     warn_of_few_judges(config, job)
     run = RecordedRun(job, summary["rounds"], run_dir, config.memory_gb * 1e9, is_differentiated=False)

@@ -92,6 +92,12 @@ def _uses(c: Any, method: str) -> bool:
     return method in _methods(c) or method == c.explains_by
 
 
+def _asks_for_published(c: Any, method: str) -> bool:
+    """Whether the flags alone give a method its published formula."""
+    is_published = c.score_formula == "published" if c.score_formula else c.implies_published_formula(method)
+    return _uses(c, method) and (is_published or c.explains_by == method)
+
+
 def _scores_that_prune(c: Any) -> set[str | None]:
     return {c.prunes_by, *(c.methods if c.sweep else ())} - {"random", "noprune", None}
 
@@ -125,12 +131,14 @@ KFAC = When(
     "it needs the method kfac (--pruning_algorithm kfac)",
 )
 DICE = When(
-    lambda c: _uses(c, "dice") and (c.explains_by == "dice" or not c.is_centred("dice")),
-    "it needs the method dice (--pruning_algorithm dice) with its published formula",
+    lambda c: _asks_for_published(c, "dice"),
+    "it needs the method dice (--pruning_algorithm dice), and only another value than the default selects the "
+    "published formula",
 )
 DELETE = When(
-    lambda c: _uses(c, "delete") and (c.explains_by == "delete" or not c.is_centred("delete")),
-    "it needs the method delete (--pruning_algorithm delete) with its published formula",
+    lambda c: _asks_for_published(c, "delete"),
+    "it needs the method delete (--pruning_algorithm delete), and only another value than the default selects the "
+    "published formula",
 )
 FORMULA = When(lambda c: bool(_methods(c) & {*WITH_TWO_FORMULAS}), "it needs the method dice or delete")
 IF = When(lambda c: _uses(c, "if"), "it needs the method if (--pruning_algorithm if)")
@@ -403,7 +411,8 @@ class FormulaFlags:
     score_formula: str | None = flag(
         None, help="for the methods 'dice' and 'delete'. 'published' follows the papers, and replays the training. "
         "'centred' subtracts the training gradient, at late models that the run has stored (default: centred, unless "
-        "the run has a --ledger or you change the method's --dice_hops, --dice_rounds or --delete_checkpoints)",
+        "the training is short, has a --ledger, or you change the method's --dice_hops, --dice_rounds or "
+        "--delete_checkpoints)",
         choices=("centred", "published"), when=FORMULA,
     )
 
@@ -452,14 +461,10 @@ class PruningConfig(
         is_named = self.explain and len(self.methods) == 1 and not (self.audit or self.sweep)
         return self.methods[0] if is_named else None
 
-    def choose_default_formula(self, method: str) -> str:
-        """Return the formula of a method where no flag names one. A ledger pays by the published one."""
-        is_published = self.ledger or self._list_published_options(method) or not self.rules_in_force.has_centred_scores
-        return "published" if is_published else "centred"
-
-    def is_centred(self, method: str) -> bool:
-        """Return whether a method gives centred scores."""
-        return method in WITH_TWO_FORMULAS and (self.score_formula or self.choose_default_formula(method)) == "centred"
+    def implies_published_formula(self, method: str) -> bool:
+        """Return whether DICE or Delete defaults to its published formula, however long the training is. A ledger pays
+        by that formula."""
+        return bool(self.ledger or self._list_published_options(method)) or not self.rules_in_force.has_centred_scores
 
     def _list_published_options(self, method: str) -> list[str]:
         return [name for name in WITH_TWO_FORMULAS[method] if getattr(self, name) != getattr(PruningConfig, name)]
@@ -540,7 +545,7 @@ class PruningConfig(
                 "or --explain in a command of its own."
             )
         self._check_selection()
-        for method in filter(self.is_centred, WITH_TWO_FORMULAS):
+        for method in WITH_TWO_FORMULAS if self.score_formula == "centred" else ():
             if options := self._list_published_options(method):
                 raise UsageError(f"--score_formula centred has no --{options[0]}: remove one of them.")
         if self.check_with is not None and not self.check_with.startswith(("hf:", "timm:")):

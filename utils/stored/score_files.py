@@ -96,7 +96,8 @@ def strip_digest(name: str) -> str:
 def name_with_formula(path: Path) -> str:
     """Return the method of stored scores for a title. A run's default formula is not part of their file's name."""
     is_centred = read_scores(path)["settings"].get("options", {}).get("is_centred")
-    return re.sub("^(dice|delete)(?!_centred)", r"\1_centred", path.stem) if is_centred else path.stem
+    formula = "centred" if is_centred else "published"
+    return re.sub("^(dice|delete)(?=$|-[0-9a-f]{12}$)", rf"\1_{formula}", path.stem)
 
 
 def describe_weights(config: Mapping[str, Any], method: str | None = None) -> dict[str, bool]:

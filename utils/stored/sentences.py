@@ -247,10 +247,18 @@ REWEIGHTED = "unlike in stage 1, workers are weighted by their samples: --worker
 SMALL_SHARE = 1 / 3  # up to here, grown samples are worth their cost
 
 
-def spell_method(method: str, is_centred: bool | None = False) -> str:
-    """Return the short name of a method for legends, tables and verdicts, such as "IF"."""
+def spell_method(method: str, is_centred: bool | None = None) -> str:
+    """Return the short name of a method for legends, tables and verdicts, such as "IF". ``is_centred``: None where a
+    record names no formula."""
     name = SHORT_METHODS.get(method, method)
-    return SHORT_METHODS.get(f"{method}_centred", name) if is_centred else name
+    if is_centred is None:
+        return name
+    return SHORT_METHODS.get(f"{method}_{spell_formula(is_centred)}", name)
+
+
+def spell_formula(is_centred: bool) -> str:
+    """Return a formula of DICE and Delete as ``--score_formula`` names it."""
+    return "centred" if is_centred else "published"
 
 
 def spell_selection(selection: str) -> str:
@@ -746,7 +754,8 @@ def name_method(method: str, record: Mapping[str, Any] | None = None) -> str:
     title = record.get("title") or METHODS.get(method, method)
     if method.endswith(("_centred", "_published")):
         return spell_method(method)
-    return f"{title}, centred" if record.get("is_centred") else title
+    is_centred = record.get("is_centred")
+    return title if is_centred is None else f"{title}, {spell_formula(is_centred)}"
 
 
 def relate_to_ceiling(lds: float, low: float, ceiling: float | None) -> tuple[float, float] | None:

@@ -61,7 +61,7 @@ class Row:
     progress: str = ""
     options: tuple[str, ...] = ()
     test_corrections: str = ""
-    is_centred: bool = False  # the scores that have pruned it
+    is_centred: bool | None = None  # the scores that have pruned it
 
     @property
     def source(self) -> tuple[str, str]:
@@ -163,7 +163,7 @@ def read_row(label: str, folder: Path, stages: Sequence[RunFolder]) -> Row:
 
     costs = mean("rounds"), mean("bytes"), mean("seconds")
     row = Row(label, folder, config, metric, values, *costs, options=options)
-    row.is_centred = bool(pruning.get("is_centred"))
+    row.is_centred = pruning.get("is_centred")
     record = read_json(stages[0].config_path) if stages[0].has_run else {}
     with contextlib.suppress(KeyError, TypeError):  # the record has no digests
         data = record["identity"]["data"]

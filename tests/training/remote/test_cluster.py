@@ -215,7 +215,7 @@ def test_a_machine_with_other_data_is_refused(tmp_path):
 
 @pytest.mark.slow
 def test_centred_scores_are_the_same_with_a_cluster(one_worker, tmp_path):
-    flags = *AUDIT, "--methods", "dice", "delete"
+    flags = *AUDIT, "--methods", "dice", "delete", "--score_formula", "centred"
     here = command.load(prune(tmp_path, *flags) / "audit.json")
     there = command.load(prune(tmp_path, *flags, "--cluster", "local:1", name="far") / "audit.json")
-    assert here["methods"]["dice"]["is_centred"] and here["methods"] == there["methods"]
+    assert here["methods"]["dice_centred"]["is_centred"] and here["methods"] == there["methods"]

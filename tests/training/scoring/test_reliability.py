@@ -91,8 +91,11 @@ def test_a_large_published_network_is_left_to_kfac(stage1):
 
 def test_first_order_methods_are_for_short_trainings(stage1):
     for method in ("dice", "delete"):
-        assert find_doubt(stage1(steps=12), method) is None  # LDS 0.9
-        assert "short" in find_doubt(stage1(steps=80), method)  # 0.2 to 0.5
+        assert find_doubt(stage1(steps=12, score_formula="published"), method) is None  # LDS 0.9
+        assert "short" in find_doubt(stage1(steps=80, score_formula="published"), method)  # 0.2 to 0.5
+        adam = {"optimizer": "adamw", "lr": 0.001, "score_formula": "published"}
+        assert find_doubt(stage1(steps=60, **adam), method) is None  # 0.8
+        assert "short" in find_doubt(stage1(steps=180, **adam), method)
 
 
 def test_what_was_measured_counts_more_than_the_network(stage1):

@@ -139,7 +139,7 @@ def test_the_bad_samples_are_found_by_id(run_dir, tmp_path, monkeypatch):
     scores, stage1 = run_dir / "influence" / "dice.zarr", tmp_path / "stage1"
     shutil.copytree(run_dir / "stage1", stage1)
     draw_run_scores(Records(run_dir, stage1), scores)
-    assert not drawn["bad_n"].any() and drawn["method"] == "dice"
+    assert not drawn["bad_n"].any() and drawn["method"] == "dice_published"
     labels_n = np.load(stage1 / "labels.npz")["labels"]
     np.testing.assert_array_equal(drawn["classes"], labels_n[np.arange(400)[::-1]])
     write_json(stage1 / "corruption.json", {"flipped": [399, 0], "bad_workers": [3], "kind": "label_flip"})

@@ -1,0 +1,122 @@
+"""The default formula of DICE and Delete: who gets which, what is said of it, and how well a short run is predicted."""
+
+import warnings
+
+import pytest
+import torch
+
+import decentralized as dl
+from decentralized.training.scoring import formulas
+from decentralized.training.scoring.audit import measure_changes
+from decentralized.training.scoring.reliability import doubt_scores, find_doubt
+from decentralized.training.scoring.retrain import draw_groups
+from decentralized.training.scoring.stage1 import open_stage1
+from decentralized.utils.config.parser import parse
+from decentralized.utils.config.pruning_flags import PruningCommand, PruningConfig
+from decentralized.utils.process import progress
+from decentralized.utils.statistics import spearman
+from decentralized.utils.stored.run_files import write_json
+from decentralized.utils.stored.score_files import read_scores
+from tests.command import arguments, load, prune, train
+
+SQUEEZENET = "--dataset_name cifar10 --max_train 15000 --val_fraction 0.01 --model squeezenet_bn"
+DICE = "--pruning_algorithm", "dice"
+PRUNED = *DICE, "--selection", "top", "--train_ratio", "0.9", "--no-control"
+
+
+@pytest.fixture(autouse=True)
+def forget_said_lines(monkeypatch):
+    monkeypatch.setattr(progress, "_SAID", set())
+
+
+def open_run(folder, *flags):
+    return open_stage1(parse(PruningConfig, arguments(folder, *flags), ""))
+
+
+def has_centred_scores(run):
+    return read_scores(run / "influence/dice.zarr")["settings"]["options"].get("is_centred", False)
+
+
+@pytest.mark.parametrize(
+    "flags, samples, formula",
+    [
+        (f"{SQUEEZENET} --epochs 8", 15_000, "centred"),
+        (f"{SQUEEZENET} --epochs 3", 15_000, "centred"),
+        ("--model cnn_quick --epochs 3", 8000, "centred"),
+        ("", 1294, "centred"),  # the defaults for images
+        ("--model mlp --epochs 5", 1294, "published"),
+        ("--model mlp --epochs 5", 2000, "centred"),
+        ("--model mlp --epochs 8", 1294, "centred"),
+        ("--model mlp --epochs 8 --patience 1 --max_rounds 2", 1294, "centred"),
+        ("--model mlp --epochs 8 --momentum 0.5", 1294, "published"),
+        ("--model mlp --epochs 10 --optimizer adamw --lr 0.001", 1294, "published"),
+        ("--model mlp --epochs 3 --optimizer adamw --lr 0.01", 1294, "centred"),
+        ("--model mlp --epochs 1 --rules 16", 1294, "centred"),
+    ],
+)
+def test_the_length_of_the_training_decides(monkeypatch, flags, samples, formula):
+    config = parse(PruningCommand, [*flags.split(), *DICE, "--num_workers", "8"], "")
+    monkeypatch.setattr(formulas, "resolve_workers", lambda config: config)
+    monkeypatch.setattr(formulas, "load_data", lambda config: None)
+    monkeypatch.setattr(formulas, "split_ids", lambda config, data: (torch.arange(samples), None))
+    assert {formulas.choose_default_formula(config, method) for method in ("dice", "delete")} == {formula}
+
+
+def test_the_default_scores_predict_a_short_training(tmp_path):
+    flags = "--audit --audit_groups 24 --audit_queries 0 --objective loss --momentum 0.5 --epochs 6"
+    stage1 = open_run(tmp_path, *flags.split())
+    groups_Mg = draw_groups(stage1)
+    changes_M = measure_changes(stage1, groups_Mg)[0]
+    for method in ("dice", "delete"):
+        assert spearman(stage1.scores(method)[0][groups_Mg].sum(1).numpy(), changes_M) > 0.6
+
+
+def test_centred_scores_of_a_short_training_get_a_warning(tmp_path, capsys):
+    stage1 = open_run(tmp_path, *DICE, "--no-quiet")
+    with warnings.catch_warnings(action="error"):
+        stage1.scores("dice")
+    assert "DICE uses the published formula" in capsys.readouterr().err and doubt_scores(stage1, "dice") is None
+
+    centred = open_run(tmp_path, *DICE, "--score_formula", "centred")
+    with pytest.warns(UserWarning, match="use --score_formula published"):
+        centred.scores("dice")
+    audit = {"run": stage1.job.identity["digest"], "target": "nodes", "objective": "error"}
+    write_json(stage1.folder / "audit.json", audit | {"methods": {"dice": {"lds": 0.9, "interval": [0.8, 1]}}})
+    assert find_doubt(centred, "dice") == formulas.TOO_SHORT  # that audit was of the other formula
+
+
+@pytest.mark.parametrize("flags", [("--lr", "0.3"), ("--optimizer", "adamw")])
+def test_centred_scores_of_a_long_training_are_doubted_too(tmp_path, capsys, flags):
+    stage1 = open_run(tmp_path, *DICE, *flags, "--no-quiet")
+    stage1.scores("dice")
+    assert "centred formula, which finds wrong labels but predicts retraining badly" in capsys.readouterr().err
+    assert doubt_scores(stage1, "dice") == formulas.TOO_LONG
+
+
+@pytest.mark.slow
+def test_all_commands_agree_on_the_formula_until_the_run_gets_longer(tmp_path, capsys):
+    run = prune(tmp_path, *PRUNED, "--lr", "0.2")
+    assert "published DICE" in capsys.readouterr().out and load(run / "comparison.json")["is_centred"] is False
+    prune(tmp_path, *PRUNED, "--lr", "0.2", "--resume", "--score_formula", "published")
+    dl.open(run).scores("dice")
+    assert [path.name for path in run.glob("**/*dice*.zarr")] == ["dice.zarr"] and not has_centred_scores(run)
+    assert [path.name for path in run.glob("stage2*")] == ["stage2_dice_0.9_top"]
+    prune(tmp_path, *PRUNED, "--lr", "0.2", "--resume", "--epochs", "4")
+    assert "centred DICE" in capsys.readouterr().out and has_centred_scores(run)
+
+
+@pytest.mark.slow
+def test_a_short_run_of_format_16_stays_centred(tmp_path, capsys):
+    train(tmp_path, "--rules", "16")
+    assert open_run(tmp_path, *DICE).scores("dice")[1].name == "dice.zarr" and has_centred_scores(tmp_path / "run")
+    run = prune(tmp_path, *PRUNED)
+    printed = capsys.readouterr()
+    assert "centred DICE" in printed.out and printed.err.count("use --score_formula published") == 1
+    assert len(list(run.glob("influence/dice*.zarr"))) == 1
+
+
+@pytest.mark.slow
+def test_an_experiment_has_a_column_for_each_formula(tmp_path, capsys):
+    prune(tmp_path, *PRUNED, "--lr", "0.05", "0.3")
+    [head] = [line for line in capsys.readouterr().out.splitlines() if line.startswith("setting")]
+    assert "published DICE" in head and "centred DICE" in head
