@@ -8,6 +8,7 @@
     memorization.py         the same without what a training sample has taught the models about itself
     ridge_twins.py          the same for a ridge regression, without a sample and its copies
     label_noise.py          classes and multi-label targets: how often labels are wrong, and which ones
+    one_fit.py              classes after a short training on photographs: the same by one cheap fit
     calibration.py          the probabilities of the true classes, from the outputs
     misfiled_batches.py     classes: many samples of one class with the label of one other
     equal_samples.py        equal samples with different labels

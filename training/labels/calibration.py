@@ -9,7 +9,7 @@ classes that are rare or that few workers hold. The terms are the mean outputs, 
 An owner in a team has few samples, often of few classes. Fitted to these alone, so many parameters would explain
 its wrong labels as doubts of the model. So where the team's model is good, its outputs are taken nearly as they are.
 
-Legend: S states, m samples, C classes, F features of a table, K terms, P parameters.
+Legend: S states, m samples, k of them, C classes, F features of a table, K terms, P parameters.
 """
 
 from __future__ import annotations
@@ -49,17 +49,20 @@ class Calibration:
     rounds_per_fit: ClassVar[int] = 1  # of expectation maximization
 
     @classmethod
-    def of_outputs(cls, outputs_SmC: np.ndarray, rows_mF: np.ndarray | None = None) -> Calibration:
-        """Centre and scale the outputs of a model, and the rows of a table where the samples are such."""
+    def of_outputs(
+        cls, outputs_SmC: np.ndarray, rows_mF: np.ndarray | None = None, k: int | None = None
+    ) -> Calibration:
+        """Centre and scale the outputs of a model, and the rows of a table where the samples are such. The first ``k``
+        samples set the scales; by default all do."""
         S, m, C = outputs_SmC.shape
         outputs_SmC = outputs_SmC - outputs_SmC.mean(2, keepdims=True)
-        outputs_SmC -= outputs_SmC.mean(1, keepdims=True)
-        outputs_SmC /= S * (outputs_SmC.mean(0).std() or 1.0)
+        outputs_SmC -= outputs_SmC[:, :k].mean(1, keepdims=True)
+        outputs_SmC /= S * (outputs_SmC[:, :k].mean(0).std() or 1.0)
         terms = [np.zeros((m, 0), outputs_SmC.dtype)]
         if C <= MOST_CLASSES:
-            terms.append(scale_terms(outputs_SmC.sum(0), OF_OUTPUTS))
+            terms.append(scale_terms(outputs_SmC.sum(0), OF_OUTPUTS, k))
         if rows_mF is not None and rows_mF.shape[1] <= MOST_FEATURES:
-            terms.append(scale_terms(rows_mF, OF_ROW))
+            terms.append(scale_terms(rows_mF, OF_ROW, k))
         return cls(outputs_SmC, np.concatenate(terms, 1))
 
     @classmethod
@@ -106,12 +109,15 @@ class Calibration:
             joint_mC = probabilities_mC * likelihood_mC
             of_label_m = joint_mC.sum(1)
             slopes_mC = probabilities_mC - joint_mC / of_label_m[:, None]
-            of_states_S = np.tensordot(self.outputs_SmC, slopes_mC, 2) * self._unpack(parameters_P)[0]
+            of_states_S = self._sum_products(slopes_mC) * self._unpack(parameters_P)[0]
             of_rest = OF_BIAS * slopes_mC.sum(0), (self.terms_mK.T @ slopes_mC).ravel()
             gradient_P = np.concatenate([[self._of_temperature * of_states_S.sum()], OF_STATE * of_states_S, *of_rest])
             return parameters_P @ parameters_P / 2 - np.log(of_label_m).sum(dtype=float), parameters_P + gradient_P
 
         return self._minimize(measure_loss, start_P, steps)
+
+    def _sum_products(self, slopes_mC: np.ndarray) -> np.ndarray:
+        return np.tensordot(self.outputs_SmC, slopes_mC, 2)
 
     def _minimize(self, measure_loss: Loss, start_P: np.ndarray, steps: int) -> np.ndarray:
         return minimize(measure_loss, start_P, jac=True, method="L-BFGS-B", options={"maxiter": steps}).x
@@ -136,9 +142,11 @@ class QuickCalibration(Calibration):
     rounds_per_fit = 5
 
     @classmethod
-    def of_outputs(cls, outputs_SmC: np.ndarray, rows_mF: np.ndarray | None = None) -> Calibration:
+    def of_outputs(
+        cls, outputs_SmC: np.ndarray, rows_mF: np.ndarray | None = None, k: int | None = None
+    ) -> Calibration:
         """Centre and scale the outputs. Beyond MOST_CLASSES, too few samples of each are fitted to learn from rows."""
-        return super().of_outputs(outputs_SmC, rows_mF if outputs_SmC.shape[2] <= MOST_CLASSES else None)
+        return super().of_outputs(outputs_SmC, rows_mF if outputs_SmC.shape[2] <= MOST_CLASSES else None, k)
 
     def select(self, places: np.ndarray) -> QuickCalibration:
         """Return some of the samples, in float32."""
@@ -182,7 +190,36 @@ class QuickCalibration(Calibration):
         return super()._unpack(parameters_P.astype(np.float32))
 
 
-def scale_terms(terms_mK: np.ndarray, length: float) -> np.ndarray:
-    """Return centred terms whose rows have this length on average."""
-    centred_mK = terms_mK - terms_mK.mean(0)
-    return centred_mK * (length / (float(np.sqrt(np.square(centred_mK).sum(1).mean())) or 1.0))
+class ColumnCalibration(Calibration):
+    """Fit the same calibration in the same steps, but in float32 and with each class's column in one piece of memory.
+    NumPy is slow along rows of a few classes. (With the fewer steps of QuickCalibration, a weak model's confusions of
+    ten classes pass for wrong labels.)"""
+
+    def select(self, places: np.ndarray) -> ColumnCalibration:
+        """Return some of the samples."""
+        outputs_SCm = self.outputs_SmC[:, places].swapaxes(1, 2).astype(np.float32, order="C")
+        return ColumnCalibration(outputs_SCm.swapaxes(1, 2), self.terms_mK[places].astype(np.float32, order="F"))
+
+    def compute_logits(self, parameters_P: np.ndarray) -> np.ndarray:
+        """Return the logits [m, C], of which each sample's highest is zero."""
+        weights_S, bias_C, matrix_KC = self._unpack(parameters_P.astype(np.float32))
+        logits_Cm = np.tensordot(weights_S, self.outputs_SmC.swapaxes(1, 2), 1)
+        logits_Cm += matrix_KC.T @ self.terms_mK.T
+        logits_Cm += bias_C[:, None]
+        logits_Cm -= logits_Cm.max(0)
+        return np.maximum(logits_Cm, LOWEST_LOGIT, out=logits_Cm).T
+
+    compute_probabilities = _predict_in_fit = QuickCalibration.compute_probabilities
+
+    def fit_parameters(self, start_P: np.ndarray, likelihood_mC: np.ndarray, steps: int) -> np.ndarray:
+        """Fit as the base class does."""
+        return super().fit_parameters(start_P, likelihood_mC.astype(np.float32, order="F"), steps)
+
+    def _sum_products(self, slopes_mC: np.ndarray) -> np.ndarray:
+        return np.tensordot(self.outputs_SmC.swapaxes(1, 2), slopes_mC.T, 2)
+
+
+def scale_terms(terms_mK: np.ndarray, length: float, k: int | None = None) -> np.ndarray:
+    """Return terms whose first ``k`` rows are centred, and have this length on average."""
+    centred_mK = terms_mK - terms_mK[:k].mean(0)
+    return centred_mK * (length / (float(np.sqrt(np.square(centred_mK[:k]).sum(1).mean())) or 1.0))

@@ -5,6 +5,7 @@ Legend: R models of one moment, D floats a row, S sums of a ridge regression.
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from functools import partial
@@ -13,6 +14,7 @@ from pathlib import Path
 from torch import Tensor
 
 from decentralized.attribution.method import Options
+from decentralized.data.core.batches import FeatureSamples
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.labels.label_noise import OtherOwners
 from decentralized.training.measuring.evaluation_plan import evenly_spread, is_large_run
@@ -27,6 +29,7 @@ from decentralized.utils.registry import DEEP_METHOD
 from decentralized.workers.worker_vision import Fleet
 
 SHORT_TRAINING = 10  # epochs
+SMALLEST_PHOTOGRAPH = 16  # pixels a side
 MOST_MODELS = 16  # of workers that never average theirs, whose mean output stands for the run
 
 
@@ -45,6 +48,7 @@ class CheckedRun:
     folds_path: where the influences of kfac are stored, if anywhere
     memory: the bytes that computing them may take
     is_of_judge: the job's samples are the features of a pretrained judge, which the models cannot read
+    is_brief: see :func:`has_brief_check`
     """
 
     job: Job
@@ -59,6 +63,7 @@ class CheckedRun:
     folds_path: Path | None = None
     memory: float = 4e9
     is_of_judge: bool = False
+    is_brief: bool = False
 
     def read_final_models(self) -> Tensor:
         """Return the models [R, D] that are the run's result."""
@@ -79,13 +84,35 @@ def prepare_check(run: FinishedRun | Stage1, is_quick: bool = False) -> CheckedR
         read_last_models=read_last,
         folds_path=locate_folds(run, DEEP_METHOD, run.job.val_ids, Options()),
         memory=run.config.memory_gb * 1e9,
+        is_brief=has_brief_check(run),
     )
 
 
-def choose_judging_rounds(run: FinishedRun | Stage1) -> list[int]:
-    """Return the rounds whose models judge the labels: eight, or three where eight would cost as much as a continued
-    stage 2. A correction by checked labels keeps all eight, since it relies on their estimate of memorization."""
+def has_photographs(job: Job) -> bool:
+    """Return whether the samples are images with one class each. Tiny ones do not count, nor the enlarged digits."""
+    data = job.dataset
+    is_large = data.pictures and min(data.inputs_n.shape[2:]) >= SMALLEST_PHOTOGRAPH
+    return is_large and data.task.one_class and job.config.dataset_name != "digits"
+
+
+def has_brief_check(run: FinishedRun | Stage1) -> bool:
+    """Return whether two models and one fit judge the labels. After a short training on photographs, eight would cost
+    half as much as that training, and judge no better (docs/measurements/labels-results.md)."""
     job = run.job
+    if not job.execution.rules.has_brief_label_check or job.dataset.checks is not None:
+        return False
+    is_frozen = isinstance(job.samples, FeatureSamples)  # the models read stored features, which costs little
+    is_short = run.summary["epochs"] <= SHORT_TRAINING and load_protocol(job.config).has_steps
+    return has_photographs(job) and is_short and not is_frozen
+
+
+def choose_judging_rounds(run: FinishedRun | Stage1) -> list[int]:
+    """Return the rounds whose models judge the labels: two in a brief check, three in another short and large run, and
+    otherwise eight. A correction by checked labels needs all eight for their estimate of memorization."""
+    job = run.job
+    if has_brief_check(run):
+        last = run.summary["rounds"]
+        return sorted({math.ceil(last / 4), last})  # choose_rounds has both, so their models are kept
     rounds = choose_rounds(run.summary["rounds"])
     is_costly = is_large_run(job) and run.summary["epochs"] <= SHORT_TRAINING
     if is_costly and job.dataset.checks is None and job.execution.rules.has_three_judging_models:

@@ -20,6 +20,7 @@ from decentralized.training.labels import model_outputs
 from decentralized.training.labels.checked_run import CheckedRun, prepare_check
 from decentralized.training.labels.equal_samples import find_conflicts, settle_conflicts
 from decentralized.training.labels.label_noise import Judgement, judge_classes, judge_findings
+from decentralized.training.labels.one_fit import judge_by_one_fit
 from decentralized.training.labels.refit.checked_correction import has_pairs
 from decentralized.training.labels.refit.checked_judgement import (
     can_refit,
@@ -49,10 +50,25 @@ def judge_labels(run: CheckedRun, has_test: bool = True) -> SampleRecord:
     are no labels, or too few."""
     job = run.job
     check_task(job.dataset.task)
+    if run.is_brief:
+        return judge_briefly(run, has_test)
     is_small_owner = run.owner is not None and job.dataset.checks is None  # which needs all its held-out samples
     if has_test and job.execution.rules.has_one_label_check and not is_small_owner:
         return judge_in_two_fits(run)[1]
     return judge_together(run, has_test)
+
+
+def judge_briefly(run: CheckedRun, has_test: bool) -> SampleRecord:
+    """Judge the labels by one fit to the training and validation samples (one_fit.py)."""
+    learned = list_samples(run, has_test=False)
+    check_count(learned)
+    whole = list_samples(run, has_test)
+    outputs_SmC = model_outputs.collect_outputs(run, has_test)
+    of_learned, of_whole = judge_by_one_fit(outputs_SmC, whole.labels_m, find_trained(learned), list_groups(learned))
+    learned = apply_exceptions(learned, of_learned, Rule.NOISE_RATES, outputs_SmC)
+    if not has_test:
+        return learned
+    return join_test_rows(learned, apply_exceptions(whole, of_whole, Rule.NOISE_RATES, outputs_SmC))
 
 
 def judge_in_two_fits(run: CheckedRun) -> tuple[SampleRecord, SampleRecord]:
@@ -70,7 +86,12 @@ def judge_in_two_fits(run: CheckedRun) -> tuple[SampleRecord, SampleRecord]:
 
 def add_test_verdicts(learned: SampleRecord, outputs_SmC: np.ndarray | None = None) -> SampleRecord:
     """Return a check of the training and validation labels, with rows for the test labels."""
-    whole = judge_together(learned.run, True, outputs_SmC)
+    run = learned.run
+    return join_test_rows(learned, judge_briefly(run, True) if run.is_brief else judge_together(run, True, outputs_SmC))
+
+
+def join_test_rows(learned: SampleRecord, whole: SampleRecord) -> SampleRecord:
+    """Return the verdicts of the first check, and those of the second on the test labels."""
     joined = {
         name: np.concatenate([values_m, getattr(whole.judgement, name)[len(values_m) :]])
         for name, values_m in vars(learned.judgement).items()
@@ -90,9 +111,8 @@ def judge_together(
     job = run.job
     record = list_samples(run, has_test)
     m = len(record.ids_m)
-    fewest = FEWEST_SAMPLES if run.others is None else FEWEST_IN_TEAM
-    if m < fewest and may_refit:
-        raise UsageError(f"the run has {m} samples, but checking labels needs {fewest}: add more.")
+    if may_refit:
+        check_count(record)
     outputs_SmC = model_outputs.collect_outputs(run, has_test) if outputs_SmC is None else outputs_SmC[:, :m]
     rule = choose_rule(job, may_refit)
     if rule in (Rule.NOISE_RATES, Rule.OUTLIER):
@@ -106,6 +126,14 @@ def judge_together(
     judgement, counts = judge_by_checked(run, outputs_SmC, record.labels_m, find_trained(record), second_check)
     margin_m = measure_margins(outputs_SmC[-1], record.labels_m)
     return dataclasses.replace(record, judgement=judgement, margin_m=margin_m, wrong_counts=counts, has_check=True)
+
+
+def check_count(record: SampleRecord) -> None:
+    """Raise :class:`UsageError` where the samples are too few to check their labels."""
+    m = len(record.ids_m)
+    fewest = FEWEST_SAMPLES if record.run.others is None else FEWEST_IN_TEAM
+    if m < fewest:
+        raise UsageError(f"the run has {m} samples, but checking labels needs {fewest}: add more.")
 
 
 def choose_rule(job: Job, may_refit: bool = True) -> Rule:
@@ -145,6 +173,11 @@ def find_trained(record: SampleRecord) -> np.ndarray:
     return record.is_train_m & np.isin(record.ids_m, np.flatnonzero(record.run.job.sample_weights_n.numpy() > 0))
 
 
+def list_groups(record: SampleRecord) -> np.ndarray:
+    """Return the group [m] of each sample that has a rate of wrong labels: its worker, or its held-out part."""
+    return np.where(record.is_train_m, record.worker_m, len(record.run.shards) + record.part_m - VAL)
+
+
 def judge_by_outputs(record: SampleRecord, rule: Rule, outputs_SmC: np.ndarray) -> SampleRecord:
     """Return the record with the verdicts of the check that learns from no checked label."""
     run, labels_m = record.run, record.labels_m
@@ -152,16 +185,15 @@ def judge_by_outputs(record: SampleRecord, rule: Rule, outputs_SmC: np.ndarray) 
     outputs_SmC = outputs_SmC[:, : len(labels_m)]
     has_test = bool(record.part_m[-1] > VAL)
     is_trained_m = find_trained(record)
-    has_misfiled_labels = job.execution.rules.has_misfiled_labels
     if rule == Rule.OUTLIER:
         targets_m = list_targets(job)[: len(labels_m)]
         judgement = judge_values(outputs_SmC, data.task.encoded(targets_m)[:, 0].numpy(), is_trained_m)
         judgement = restore_unit(judgement, data.task, targets_m)
     else:
-        group_m = np.where(record.is_train_m, record.worker_m, len(run.shards) + record.part_m - VAL)
+        group_m = list_groups(record)
         judge_one_class = partial(
             judge_classes,
-            has_batches=has_misfiled_labels,
+            has_batches=job.execution.rules.has_misfiled_labels,
             others=run.others,
             has_quick_calibration=job.execution.rules.has_quick_calibration,
         )
@@ -171,14 +203,20 @@ def judge_by_outputs(record: SampleRecord, rule: Rule, outputs_SmC: np.ndarray) 
             trust_m = 1 - judgement.expected_m * judgement.is_wrong_m
             outputs_SmC = model_outputs.leave_one_out(job, trust_m, has_test, run.other_sums_S)[None].float().numpy()
             judgement = judge(outputs_SmC, labels_m, is_trained_m, group_m)
+    return apply_exceptions(record, judgement, rule, outputs_SmC)
 
-    # The exceptions; a later one overrides an earlier one.
+
+def apply_exceptions(record: SampleRecord, judgement: Judgement, rule: Rule, outputs_SmC: np.ndarray) -> SampleRecord:
+    """Return the record with the verdicts of a rule, and with their exceptions. A later one overrides the others."""
+    job, labels_m = record.run.job, record.labels_m
+    data = job.dataset
+    has_test = bool(record.part_m[-1] > VAL)
     rule_m = np.full(len(labels_m), rule)
     for batch in judgement.batches:
         if batch.is_clear:
             rule_m[batch.places_k] = Rule.MISFILED_BATCH
     conflicts = []
-    if has_misfiled_labels:
+    if job.execution.rules.has_misfiled_labels:
         conflicts = find_conflicts(model_outputs.read_copy_groups(job, has_test, is_exact=True), labels_m, data.task)
     if conflicts and data.task.one_class:
         judgement = settle_conflicts(judgement, conflicts, labels_m)
@@ -192,7 +230,7 @@ def judge_by_outputs(record: SampleRecord, rule: Rule, outputs_SmC: np.ndarray) 
         record,
         judgement=dataclasses.replace(judgement, rule_m=rule_m),
         conflicts=tuple(conflicts),
-        margin_m=measure_margins(outputs_SmC[-1], labels_m) if data.task.one_class else None,
+        margin_m=measure_margins(outputs_SmC[-1, : len(labels_m)], labels_m) if data.task.one_class else None,
         has_check=True,
     )
 

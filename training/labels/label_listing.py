@@ -19,6 +19,7 @@ from decentralized.data.core.file_search import listed
 from decentralized.data.display import describe_inputs
 from decentralized.data.tasks.task import Task
 from decentralized.training.core.prepared_job import Job
+from decentralized.training.labels.checked_run import has_photographs
 from decentralized.training.labels.label_check import has_rows
 from decentralized.training.labels.misfiled_batches import Batch
 from decentralized.training.labels.refit.checked_judgement import FEWEST_TO_REFIT, can_refit, find_checked, find_spared
@@ -32,7 +33,6 @@ RECORDED = 50  # of the most suspicious samples, for the report
 NEXT_TO_NONE = 3, 0.005  # a number and a share of wrong labels, below both of which there seem to be none
 MOST_BATCHES = 5  # that are named
 WEAK_REFIT = 0.6  # the mean probability of a held-out checked label
-SMALLEST_PHOTOGRAPH = 16  # pixels a side
 DOMINANT = 10  # times the variance of the other values
 
 
@@ -280,8 +280,7 @@ def describe_weakness(record: SampleRecord) -> str:
         return ""
     line = "the model is often unsure, so the count of wrong labels may be far too low"
     is_simulated = record.run.owner is None and job.config.dp_noise is None
-    is_photograph = job.dataset.pictures and min(job.dataset.inputs_n.shape[2:]) >= SMALLEST_PHOTOGRAPH
-    if is_photograph and job.dataset.task.one_class and is_simulated and record.judge is None:
+    if has_photographs(job) and is_simulated and record.judge is None:
         line += ": for photographs, add --check_with hf:facebook/dinov2-small"
     return line
 

@@ -109,7 +109,7 @@ class OtherOwners:
 class Noise:
     """A sample of group g and class k gets the label j != k with the probability ``rate_G[g] * pairs_CC[k, j]``.
     ``is_even``: all pairs stay alike. ``elsewhere_C``: the recognized share of each class at other owners.
-    ``is_quick``: for many classes, it computes in float32 and approximates the evidence of pairs."""
+    ``is_quick``: it computes in float32 and approximates the evidence of pairs."""
 
     rate_G: np.ndarray
     pairs_CC: np.ndarray
@@ -233,11 +233,11 @@ def choose_noise(
     """Return as :func:`fit_noise` does. A model that confuses two classes looks much like labels that do, so all
     pairs have the same rate unless the labels clearly say otherwise."""
     even, uneven = (fit_noise(calibration, labels_m, group_m, is_even, elsewhere_C) for is_even in (True, False))
+    m, C = len(labels_m), calibration.outputs_SmC.shape[2]
     of_even, of_uneven = (
-        np.log((probabilities_mC * noise.compute_likelihood(labels_m, group_m)).sum(1)).sum()
+        np.log((probabilities_mC[:m] * noise.compute_likelihood(labels_m, group_m)).sum(1)).sum()
         for probabilities_mC, noise in (even, uneven)
     )
-    _, m, C = calibration.outputs_SmC.shape
     penalty = C / 2 * np.log1p(m / C)  # Schwarz's, for one rate of each class, from the samples of this class
     return uneven if of_uneven - of_even > pair_evidence * penalty else even
 
@@ -250,8 +250,9 @@ def fit_noise(
     elsewhere_C: np.ndarray | None = None,
 ) -> tuple[np.ndarray, Noise]:
     """Return the probabilities [m, C] of the true classes, each by a calibration that has not seen the label of its
-    sample, and the noise."""
-    _, m, C = calibration.outputs_SmC.shape
+    sample, and the noise. Further samples of the calibration, beyond the labels, only get their probabilities."""
+    _, total, C = calibration.outputs_SmC.shape
+    m = len(labels_m)
     by_label_m = np.argsort(labels_m, kind="stable")
     stride = -(-m // min(MOST_FITTED, MOST_OUTPUTS // C))
     fold_m = np.argsort(by_label_m) // stride % FOLDS
@@ -269,13 +270,15 @@ def fit_noise(
             parameters_P = some.fit_parameters(parameters_P, noise.compute_likelihood(labels, groups), steps=4)
             probabilities = some.compute_probabilities(parameters_P)
         noise = Noise.estimate(noise, probabilities, labels, groups)
-    probabilities_mC, likelihood = np.empty((m, C), probabilities.dtype), noise.compute_likelihood(labels, groups)
+    probabilities_mC, likelihood = np.zeros((total, C), probabilities.dtype), noise.compute_likelihood(labels, groups)
+    further = calibration.select(np.arange(m, total))
     for fold in range(FOLDS):
         others, own = np.flatnonzero(fold_m[fitted] != fold), np.flatnonzero(fold_m == fold)
         parameters_P = some.select(others).fit_parameters(start_P, likelihood[others], calibration.steps_to_converge)
         probabilities_mC[own] = calibration.select(own).compute_probabilities(parameters_P)
+        probabilities_mC[m:] += further.compute_probabilities(parameters_P) / FOLDS
     for _ in range(ROUNDS // 4):
-        noise = Noise.estimate(noise, probabilities_mC, labels_m, group_m)
+        noise = Noise.estimate(noise, probabilities_mC[:m], labels_m, group_m)
     return probabilities_mC.astype(float, copy=False), noise
 
 
@@ -308,6 +311,20 @@ def judge_classes(
         calibration = kind.of_outputs(centred_SmC, rows_mF)
     pair_evidence = PAIR_EVIDENCE if has_batches else 1.0
     probabilities_mC, noise = choose_noise(calibration, labels_m, group_m, pair_evidence, elsewhere_C)
+    is_known_C = find_known_classes(probabilities_mC, labels_m, elsewhere_C)
+    judgement = apply_bayes_rule(probabilities_mC, noise, labels_m, group_m, is_known_C)
+    if not has_batches:
+        return judgement
+    is_table = rows_mF is not None
+    batches = find_batches(centred_SmC.mean(0), labels_m, judgement.probability_m, is_known_C, is_table)
+    return add_batches(judgement, batches)
+
+
+def apply_bayes_rule(
+    probabilities_mC: np.ndarray, noise: Noise, labels_m: np.ndarray, group_m: np.ndarray, is_known_C: np.ndarray
+) -> Judgement:
+    """Judge each label by the probabilities of the true class, and by how often such a label is wrong."""
+    is_label_mC = labels_m[:, None] == np.arange(len(is_known_C))
 
     def weigh_others(added_rate: float) -> tuple[np.ndarray, np.ndarray]:
         """Return the log odds [m] that the label is wrong, and the probabilities [m, C] of the others in that case."""
@@ -316,21 +333,16 @@ def judge_classes(
         return np.log(others_mC.sum(1)) - np.log(joint_mC[is_label_mC]), others_mC / others_mC.sum(1, keepdims=True)
 
     wrong_m, (odds_m, others_mC) = expit(weigh_others(0.0)[0]), weigh_others(RANKING_RATE)
-    is_known_C = find_known_classes(probabilities_mC, labels_m, elsewhere_C)
     is_wrong_m = wrong_m > np.where(is_known_C[labels_m], 0.5, SURE)
     unknown = tuple(np.flatnonzero(~is_known_C & is_label_mC.any(0)).tolist())
     suggested_m = np.where(is_wrong_m, others_mC.argmax(1), labels_m)
     is_unsure = bool(probabilities_mC.max(1).mean() < WEAK or is_known_C.sum() < 2)
     probability_m = probabilities_mC[is_label_mC]
     is_contradicted_m = probability_m < probabilities_mC.max(1)
-    judgement = Judgement(
+    return Judgement(
         odds_m, is_wrong_m, suggested_m, probability_m, wrong_m, is_unsure, unknown, is_contradicted_m,
         other_share_m=others_mC.max(1),
     )  # fmt: skip
-    if not has_batches:
-        return judgement
-    batches = find_batches(centred_SmC.mean(0), labels_m, probability_m, is_known_C, is_table=rows_mF is not None)
-    return add_batches(judgement, batches)
 
 
 def add_batches(judgement: Judgement, batches: list[Batch]) -> Judgement:

@@ -82,7 +82,7 @@ def replace_inputs(run: CheckedRun, features_mF: Tensor) -> CheckedRun:
     )
     execution = replace(job.execution, rules=Rules(FORMAT))
     job = replace(job, samples=samples, test_samples=test_samples, execution=execution)
-    return replace(run, job=job, is_of_judge=True)
+    return replace(run, job=job, is_of_judge=True, is_brief=False)
 
 
 def revise_verdicts(refitted: Refitted, record: SampleRecord) -> Judgement:

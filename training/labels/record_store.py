@@ -88,7 +88,7 @@ def name_judge_suffix(run: Run) -> str:
 
 
 def gives_test_labels_back(run: Run) -> bool:
-    """Return whether a pruning shows verdicts on test labels, which cost a second fit and select nothing. It does in
+    """Return whether a pruning shows verdicts on test labels, which cost time and select nothing. It does in
     the cleaned.csv of the user's own data."""
     return not (run.job.execution.rules.has_deferred_test_labels and is_published_data(run.config.dataset_name))
 

@@ -365,6 +365,10 @@ class Rules(int):
     has_affordable_simple_models = Since(17)
     # DICE and Delete default to their published formulas where these predict retraining better; before, to the centred
     has_formula_by_training = Since(17)
+    # after a short training on photographs, two models and one quick fit judge the labels; before, three or eight
+    has_brief_label_check = Since(17)
+    # a continued pruning that removes nothing has no controls; before, they repeated it
+    has_distinct_controls = Since(17)
 
 
 def record_rules(rules: int) -> dict[str, int]:
