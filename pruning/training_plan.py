@@ -43,11 +43,12 @@ def list_inspections(config: PruningConfig) -> list[str]:
 def list_second_stages(config: PruningConfig, has_small_share: bool) -> list[str]:
     """Return each stage 2 with its controls."""
     trainings = []
+    stage2 = name_stage2(config)
     if config.wrong_labels == "relabel":
-        trainings.append("stage 2 on the corrected labels")
+        trainings.append(f"{stage2} on the corrected labels")
     elif config.wrong_labels:
         has_control = has_random_control(config, Origin(config.wrong_labels, AUTO))
-        trainings.append(add_control("stage 2 without the wrong labels", has_control))
+        trainings.append(add_control(f"{stage2} without the wrong labels", has_control))
     elif config.prunes_by:
         if config.chooses or config.prune_steps > 1 or get_selection_entry(config.selection).count_trainings:
             trainings.append("those that choose the samples")
@@ -55,8 +56,16 @@ def list_second_stages(config: PruningConfig, has_small_share: bool) -> list[str
         if has_small_share:
             trainings.append(describe_stage2(config, SMALL_SHARE))
     if has_full_control(config) and (config.prunes_by != "noprune" or config.sweep):
-        trainings.append(EQUAL_STEPS)
+        is_long = config.is_continued and (config.stage2_epochs or 0) >= config.epochs
+        trainings.append(f"{EQUAL_STEPS} (--no-control omits the controls)" if is_long else EQUAL_STEPS)
     return trainings
+
+
+def name_stage2(config: PruningConfig) -> str:
+    """Return "stage 2", with its length if it continues for a given number of epochs."""
+    if config.is_continued and config.stage2_epochs is not None:
+        return f"stage 2 for {count_noun(config.stage2_epochs, 'more epoch')}"
+    return "stage 2"
 
 
 def describe_stage2(config: PruningConfig, share: Share) -> str:
@@ -64,10 +73,11 @@ def describe_stage2(config: PruningConfig, share: Share) -> str:
     if config.chooses:
         kept = "the chosen share"
     elif config.prunes_by == "noprune" or share == 1:
-        return "stage 2 on all samples"
+        return f"{name_stage2(config)} on all samples"
     else:
         kept = "what does not harm" if share == AUTO else format_share(share)
-    return add_control(f"stage 2 on {kept}", has_random_control(config, Origin(str(config.prunes_by), share)))
+    has_control = has_random_control(config, Origin(str(config.prunes_by), share))
+    return add_control(f"{name_stage2(config)} on {kept}", has_control)
 
 
 def add_control(training: str, has_control: bool) -> str:

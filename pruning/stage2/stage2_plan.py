@@ -9,6 +9,8 @@ in its folder, its record and its data:
 - The control on all samples keeps all that stage 1 had, with their labels, and ignores --distill. It exists only if
   stage 2 has its own start or length. Otherwise stage 1 is compared as it is, and the verdict says how it differs.
 
+A continued pruning that removes nothing has neither, since both would repeat it.
+
 Legend: n samples of the data set.
 """
 
@@ -39,6 +41,7 @@ from decentralized.training.scoring.stage1 import FinishedRun, Stage1
 from decentralized.utils.config.conditions import WITHOUT_SERVER
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.random import uniform
+from decentralized.utils.stored.folder_reader import RunFolder
 
 
 @dataclass(frozen=True)
@@ -65,6 +68,8 @@ class Plans(NamedTuple):
 def resolve_plans(stage1: Stage1 | FinishedRun, data: Stage2) -> Plans:
     """Return the plan of the stage 2 on these data, and those of its controls."""
     plan = resolve_plan(stage1, data)
+    if is_own_control(stage1, plan):
+        return Plans(plan, None, None)
     is_compared = not plan.is_needless and data.origin.method != "noprune"
     return Plans(plan, derive_random_control(stage1, plan), derive_full_control(stage1, plan) if is_compared else None)
 
@@ -110,6 +115,16 @@ def has_random_control(config: PruningConfig, origin: Origin) -> bool:
 def has_full_control(config: PruningConfig) -> bool:
     """Return whether the flags give stage 2 its own start or length, so that it may need a control on all samples."""
     return config.control and (config.is_continued or config.stage2_epochs is not None)
+
+
+def is_own_control(stage1: Stage1 | FinishedRun, plan: TrainingPlan) -> bool:
+    """Return whether stage 2 continues on the data of stage 1. One of several seeds still gets its controls, since the
+    summary over seeds reads them."""
+    kept_ids = plan.data.kept_ids
+    has_all_samples = kept_ids is not None and len(kept_ids) == len(stage1.job.train_ids)
+    has_same_labels = plan.files.keys().isdisjoint({"new_labels", "soft_labels"})
+    is_repeated = plan.course.is_continued and has_all_samples and has_same_labels
+    return is_repeated and stage1.job.execution.rules.has_distinct_controls and not RunFolder(stage1.folder).is_seed
 
 
 def derive_random_control(stage1: Stage1 | FinishedRun, plan: TrainingPlan) -> TrainingPlan | None:

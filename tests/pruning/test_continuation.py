@@ -141,6 +141,17 @@ def test_nothing_is_trained_if_nothing_goes(tmp_path, monkeypatch):
     assert not list(prune(tmp_path, *AUTO, *CONTINUE).glob("stage2*"))
 
 
+@pytest.mark.fast_cases(1)
+@pytest.mark.parametrize("flags, rules, stages", [(AUTO, 17, 1), (("--wrong_labels", "drop"), 17, 1), (AUTO, 16, 3)])
+def test_given_epochs_are_trained_once_if_nothing_goes(tmp_path, monkeypatch, capsys, flags, rules, stages):
+    monkeypatch.setattr("decentralized.pruning.kept_samples.keep_sound", lambda stage1, *_: stage1.job.train_ids)
+    run = prune(tmp_path, *flags, *CONTINUE, "--stage2_epochs", "2", "--rules", rules)
+    comparison = load(run / "comparison.json")
+    assert comparison["saved"] == {"samples": [300, 300], "rounds": [6, 6]}
+    assert len(list(run.glob("stage2*"))) == stages
+    assert ("nothing was removed, so any gain" in capsys.readouterr().out) == (stages == 1)
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize("flags", [(), ("--checked_labels", "val")])
 def test_each_model_reads_a_sample_once_while_samples_are_chosen(tmp_path, monkeypatch, flags):

@@ -32,6 +32,13 @@ def test_only_a_short_continued_stage_is_stretched(first, last, is_stretched):
     [axes] = figure.axes
     assert (abs(locate_epoch(axes, 8) - 0.5) < 0.01) == is_stretched and axes.get_xlabel() == "epoch"
     assert ("stretched" in figure.legends[0].get_title().get_text()) == is_stretched
+    assert ("partly reset weights" in figure.legends[0].get_title().get_text()) == (first > 0)
+
+
+def test_a_stage_2_as_long_as_stage_1_has_half_of_a_plain_axis_and_its_jump_is_explained():
+    figure = draw_loss_curves([make_curve(0, 3), make_curve(3, 6)], Shown().loss, ["test"])
+    assert locate_epoch(figure.axes[0], 3) == pytest.approx(0.5) and figure.axes[0].get_xscale() == "linear"
+    assert figure.legends[0].get_title().get_text().endswith("\nstage 2 starts from partly reset weights")
 
 
 @pytest.mark.slow

@@ -240,6 +240,8 @@ STILL_IN_WEIGHTS = (
 LABELS_IN_WEIGHTS = "the former labels still act through the weights"
 TOO_FEW_SEEDS = "two seeds are too few to tell"
 NO_VERDICT = "no verdict, because the model of stage 1 is no better than guessing"
+FURTHER_STEPS = "the further steps alone may explain a gain: remove --no-control to measure that"
+ONLY_FURTHER_STEPS = "nothing was removed, so any gain comes from the further training"
 NOTHING_REMOVED = "no sample is measurably harmful or called wrong, so nothing was removed or trained again"
 LOSS = Metric("loss", higher_is_better=False)
 NO_CHECK = "the samples were chosen without the label check"
@@ -407,6 +409,12 @@ def _describe_missing_evidence(record: Mapping[str, Any]) -> list[str]:
     return lines
 
 
+def _has_same_samples(record: Mapping[str, Any]) -> bool:
+    """Return whether a pruning has kept all samples."""
+    samples = (record.get("saved") or {}).get("samples")
+    return bool(samples) and samples[0] == samples[1] and record["algorithm"] != "relabel"
+
+
 def _list_caveats(record: Mapping[str, Any]) -> list[str]:
     """Return what the result hides, and what else than the pruning may explain it."""
     caveats = describe_missed_classes(record.get("missed_classes") or ())
@@ -424,7 +432,7 @@ def _list_caveats(record: Mapping[str, Any]) -> list[str]:
         elif record["ratio"] < 1:
             caveats.append(STILL_IN_WEIGHTS)
         if record.get("over_equal_steps") is None:
-            caveats.append("the further steps alone may explain a gain: remove --no-control to measure that")
+            caveats.append(ONLY_FURTHER_STEPS if _has_same_samples(record) else FURTHER_STEPS)
     elif after < before and record["algorithm"] != "noprune":
         caveat = "stage 2 was shorter, and that alone may explain a worse result than with all samples"
         if record.get("over_equal_steps") is None and not record.get("models"):  # which may have its own length

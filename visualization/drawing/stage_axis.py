@@ -7,6 +7,7 @@ from functools import partial
 
 import numpy as np
 from matplotlib.axes import Axes
+from matplotlib.collections import Collection
 from matplotlib.ticker import MaxNLocator
 from numpy.typing import ArrayLike
 
@@ -15,7 +16,7 @@ from decentralized.visualization.drawing.style import PRUNING
 
 def stretch_stage2(axes: Axes) -> None:
     """Stretch the epochs after the mark of a pruning. A panel with no mark, or several, stays as it is."""
-    marks = [mark for mark in axes.collections if mark.get_gid() == PRUNING]
+    marks = list_marks(axes)
     if len(marks) != 1:
         return
     start = float(np.asarray(marks[0].get_paths()[0].vertices)[0, 0])
@@ -34,11 +35,16 @@ def stretch_stage2(axes: Axes) -> None:
     axes.set_xticks(sorted(ticks), [f"{round(tick, 2):g}" for tick in sorted(ticks)])
 
 
+def list_marks(axes: Axes) -> list[Collection]:
+    """Return the marks of the epochs at which a stage continues."""
+    return [mark for mark in axes.collections if mark.get_gid() == PRUNING]
+
+
 def explain_stage2(panels: Sequence[Axes]) -> list[str]:
-    """Return the notes for a legend, if a panel is stretched."""
+    """Return the notes for a legend, which say why the loss jumps where a stage 2 continues."""
     if any(axes.get_xscale() == "function" for axes in panels):
         return ["stage 2 is stretched; it starts from partly reset weights"]
-    return []
+    return ["stage 2 starts from partly reset weights"] if any(map(list_marks, panels)) else []
 
 
 def stretch_epochs(start: float, factor: float, epochs: ArrayLike) -> np.ndarray:
