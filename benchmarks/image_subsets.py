@@ -4,8 +4,10 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import numpy as np
 import pandas as pd
 
+from decentralized.training.scoring.stage1 import Stage1
 from decentralized.utils.errors import UsageError
 
 VALIDATION, TEST = 50, 200  # of each class
@@ -38,3 +40,10 @@ def link_subset(images: str, results: Path, count: int, people_labels: str = "",
                     link.parent.mkdir(parents=True, exist_ok=True)
                     link.symlink_to(file)
     return folder
+
+
+def list_true_labels(stage1: Stage1) -> np.ndarray:
+    """Return the class [m] that each training image has in its name."""
+    data = stage1.job.dataset
+    names = [Path(data.sources[i]).stem.partition("-")[2] for i in stage1.job.train_ids.tolist()]
+    return np.array([data.task.names.index(name) for name in names])

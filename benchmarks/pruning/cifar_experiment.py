@@ -25,8 +25,7 @@ from scipy.stats import binomtest
 from decentralized.benchmarks.cifar_arrays import VAL_FRACTION, register_archives
 from decentralized.benchmarks.common import format_interval
 from decentralized.benchmarks.harness import POSITIVE, FurtherOptions, Report, benchmark, option
-from decentralized.benchmarks.image_subsets import link_subset
-from decentralized.benchmarks.pruning.deep_networks import list_true_labels
+from decentralized.benchmarks.image_subsets import link_subset, list_true_labels
 from decentralized.benchmarks.stored_results import load_result, time_command
 from decentralized.benchmarks.tables import Table
 from decentralized.pruning.refitted_models import refit_model

@@ -27,7 +27,7 @@ from sklearn.preprocessing import scale
 
 from decentralized.attribution.if_variants import read_last_layer
 from decentralized.benchmarks.harness import OwnOptions, Report, benchmark, option
-from decentralized.benchmarks.image_subsets import link_subset
+from decentralized.benchmarks.image_subsets import link_subset, list_true_labels
 from decentralized.benchmarks.pruning.against_chance import train_and_test
 from decentralized.benchmarks.tables import Table
 from decentralized.pruning.kept_samples import select_kept_samples
@@ -69,13 +69,6 @@ SETTINGS = {
 }
 FEW = 10  # test samples that the label check of a pruning reads; they have no bearing on the choice
 FLAGS = "--checked_labels val --num_workers 4 --worker_weights samples --threads 1 --resume --quiet --no-plots"
-
-
-def list_true_labels(stage1: Stage1) -> np.ndarray:
-    """Return the class [m] that each training image has in its name."""
-    data = stage1.job.dataset
-    names = [Path(data.sources[i]).stem.partition("-")[2] for i in stage1.job.train_ids.tolist()]
-    return np.array([data.task.names.index(name) for name in names])
 
 
 def find_wrong(stage1: Stage1) -> np.ndarray:

@@ -1,0 +1,104 @@
+"""Compare the brief label check of photographs with the check by all eight models, on the same runs.
+
+    python -m benchmarks.labels.brief_check --cifar FOLDER    the same command continues
+
+benchmarks/pack_cifar.py fills FOLDER. Every combination of the options is trained, and a row has the means over the
+seeds. "Called" counts the training labels that are called wrong, and has the largest count of a seed.
+Further flags are those of main_pruned.py.
+
+Legend: n training samples, S states, m training and validation samples, C classes.
+"""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from functools import partial
+from itertools import product
+from pathlib import Path
+
+import numpy as np
+from sklearn.metrics import precision_recall_fscore_support, roc_auc_score
+
+from decentralized.benchmarks.cifar_folders import LABELS, list_image_flags
+from decentralized.benchmarks.harness import POSITIVE, FurtherOptions, Report, benchmark, option
+from decentralized.benchmarks.image_subsets import list_true_labels
+from decentralized.benchmarks.stored_results import load_result
+from decentralized.benchmarks.tables import Table
+from decentralized.training.labels.checked_run import choose_judging_rounds, find_models, prepare_check
+from decentralized.training.labels.label_check import check_labels, judge_together
+from decentralized.training.labels.model_outputs import collect_outputs
+from decentralized.training.labels.sample_record import SampleRecord
+from decentralized.training.scoring.stage1 import open_stage1
+from decentralized.training.storage.added_checks import trust_held_out_labels
+from decentralized.training.storage.kept_models import choose_rounds
+from decentralized.utils.config.pruning_flags import PruningConfig
+
+FLAGS = "--augment flip --pruning_algorithm if --threads 1 --resume --quiet"
+
+Results = dict[str, list[float]]  # of each check: F1, precision, AUROC, labels called wrong, and labels left wrong
+
+
+class Options(FurtherOptions):
+    cifar: str = option("", "folder with cifar10.npz")
+    models: tuple[str, ...] = option(("cnn_quick",), "networks")
+    lengths: tuple[int, ...] = option((8, 3), "epochs of the trainings", POSITIVE)
+    alphas: tuple[float, ...] = option((0.8,), "of the Dirichlet shards", POSITIVE)
+    labels: tuple[str, ...] = option(LABELS, "of the training images", names=LABELS)
+    seeds: tuple[int, ...] = option((101, 102, 103), "of the runs")
+    checked: bool = option(False, "trust the validation labels, and correct by them")
+    training_images: int = option(8000, "of all workers together", POSITIVE)
+    test_images: int = option(3000, "of each run", POSITIVE)
+    results_dir: str = option("results/benchmarks/brief_check", "where the trainings and the results are stored")
+
+
+@benchmark(Options, __doc__)
+def main(options: Options) -> Report:
+    """Run what is missing, and print a row for each setting and check."""
+    results_dir = Path(options.results_dir)
+    yield Table(["network", "epochs", "alpha", "labels", "models", "F1", "precision", "AUROC", "called", "left wrong"])
+    for model, epochs, alpha, labels in product(options.models, options.lengths, options.alphas, options.labels):
+        flags = list_image_flags(options.cifar, results_dir, labels, options.training_images, options.test_images)
+        flags += f"{FLAGS} --model {model} --epochs {epochs} --alpha {alpha}".split()
+        flags += ["--results_dir", str(results_dir)]
+        seeds = []
+        for seed in options.seeds:
+            name = f"{model}-{epochs}-{alpha}-{labels}-{seed}"
+            config = options.parse_further(PruningConfig, *flags, "--seed", str(seed), "--run_name", name)
+            measure = partial(measure_checks, config, options.checked)
+            seeds.append(load_result(results_dir, f"{name}-checked" if options.checked else name, measure))
+        for check in seeds[0]:
+            *scores, _, left_wrong = np.mean([results[check] for results in seeds], axis=0)
+            called = max(results[check][3] for results in seeds)
+            cells = [f"{score:.3f}" for score in scores]
+            yield [model, epochs, alpha, labels, check, *cells, called, round(left_wrong)]
+
+
+def measure_checks(config: PruningConfig, is_checked: bool) -> Results:
+    """Train a run, unless it is finished, and check its labels by eight models and by two."""
+    stage1 = open_stage1(config)
+    true_n = list_true_labels(stage1)
+    rounds = choose_rounds(stage1.summary["rounds"])
+    run = replace(prepare_check(stage1), moments=len(rounds), read_models=partial(find_models, stage1, rounds))
+    outputs_SmC = collect_outputs(run, has_test=False)
+    if is_checked:
+        run = replace(run, job=trust_held_out_labels(run.job))
+        states = [rounds.index(done) for done in choose_judging_rounds(stage1)]
+        by_two = judge_together(run, False, outputs_SmC[states])
+    else:
+        by_two = check_labels(stage1, has_test=False)
+    return {"eight": score_check(judge_together(run, False, outputs_SmC), true_n), "two": score_check(by_two, true_n)}
+
+
+def score_check(check: SampleRecord, true_n: np.ndarray) -> list[float]:
+    """Return how well a check finds the wrong training labels. Clean labels get zeros for the three scores."""
+    judgement, n = check.judgement, len(true_n)
+    is_wrong_n = check.labels_m[:n] != true_n
+    is_called_n = judgement.is_wrong_m[:n]
+    precision, _, f1, _ = precision_recall_fscore_support(is_wrong_n, is_called_n, average="binary", zero_division=0)
+    auroc = roc_auc_score(is_wrong_n, judgement.suspicion_m[:n]) if is_wrong_n.any() else 0.0
+    left_wrong = int((judgement.suggested_m[:n] != true_n).sum())
+    return [float(f1), float(precision), float(auroc), int(is_called_n.sum()), left_wrong]
+
+
+if __name__ == "__main__":
+    raise SystemExit(main())

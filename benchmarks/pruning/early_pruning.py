@@ -1,0 +1,113 @@
+"""Compare an early pruning by IF with one plain training, by accuracy and by the processor time of whole commands.
+
+    python -m benchmarks.pruning.early_pruning --cifar FOLDER    the same command continues
+
+benchmarks/pack_cifar.py fills FOLDER. Both commands read a folder of images and draw their figures, and neither trains
+a control. They run side by side, so that a busy machine slows both alike. Further flags go to both.
+A refit fits the last layer to the validation images. Its time is added to that of its command.
+"""
+
+from __future__ import annotations
+
+import shutil
+import time
+from concurrent.futures import ProcessPoolExecutor
+from functools import partial
+from multiprocessing import get_context
+from pathlib import Path
+from statistics import fmean
+
+from decentralized.benchmarks.cifar_folders import LABELS, list_image_flags
+from decentralized.benchmarks.harness import POSITIVE, FurtherOptions, Report, benchmark, option
+from decentralized.benchmarks.stored_results import load_result, time_command
+from decentralized.benchmarks.tables import Table
+from decentralized.pruning.refitted_models import open_stage2, refit_model
+from decentralized.training.core.data_split import load_data
+from decentralized.training.scoring.stage1 import FinishedRun, open_finished_run
+from decentralized.utils.config.parser import make_config
+from decentralized.utils.config.pruning_flags import PruningConfig
+from decentralized.utils.stored.folder_reader import RunFolder
+from decentralized.utils.stored.run_files import read_json
+
+TRAINING = "--model cnn_quick --augment flip --threads 1 --quiet"
+PLAIN = "--epochs 8"
+EARLY = "--epochs 3 --stage2_from stage1 --stage2_epochs 3 --pruning_algorithm if --train_ratio auto --no-control"
+
+Results = dict[str, list[float]]  # the accuracy, the seconds and the training samples of each model
+
+
+class Options(FurtherOptions):
+    cifar: str = option("", "folder with cifar10.npz")
+    labels: tuple[str, ...] = option(("pairs", "worst", "clean"), "of the training images", names=LABELS)
+    seeds: tuple[int, ...] = option((101, 102, 103), "of the runs")
+    training_images: int = option(8000, "of all workers together", POSITIVE)
+    test_images: int = option(3000, "on which the accuracy is measured", POSITIVE)
+    results_dir: str = option("results/benchmarks/early_pruning", "where the trainings and the results are stored")
+
+
+@benchmark(Options, __doc__)
+def main(options: Options) -> Report:
+    """Run what is missing, and print the means over the seeds, with each seed's difference from the plain training."""
+    options.parse_further(PruningConfig, *TRAINING.split())  # refuses bad flags before any image is written
+    yield Table(["labels", "model", "accuracy in %", "minus plain", "seconds", "time over plain", "samples"])
+    for labels in options.labels:
+        seeds = []
+        for seed in options.seeds:
+            measure = partial(measure_seed, options, labels, seed)
+            seeds.append(load_result(Path(options.results_dir), f"{labels}-{seed}", measure))
+        for model in seeds[0]:
+            accuracy, seconds, samples = map(fmean, zip(*(results[model] for results in seeds), strict=True))
+            gains = [100 * (results[model][0] - results["plain"][0]) for results in seeds]
+            ratios = [results[model][1] / results["plain"][1] for results in seeds]
+            gain, ratio = format_seeds(gains, "+.1f"), format_seeds(ratios, ".2f")
+            yield [labels, model, f"{100 * accuracy:.1f}", gain, round(seconds), ratio, round(samples)]
+
+
+def format_seeds(values: list[float], form: str) -> str:
+    """Return the mean, and each seed's value in brackets."""
+    return f"{fmean(values):{form}} ({', '.join(format(value, form) for value in values)})"
+
+
+def measure_seed(options: Options, labels: str, seed: int) -> Results:
+    """Run both commands, and refit their models."""
+    results = Path(options.results_dir)
+    flags = list_image_flags(options.cifar, results, labels, options.training_images, options.test_images)
+    flags += [*TRAINING.split(), "--seed", str(seed), "--results_dir", str(results)]
+    load_data(options.parse_further(PruningConfig, *flags))  # both commands then find the images decoded
+    plain, early = (results / f"{labels}-{seed}-{name}" for name in ("plain", "early"))
+    commands = {}
+    for module, folder, own_flags in ("main", plain, PLAIN), ("main_pruned", early, EARLY):
+        shutil.rmtree(folder, ignore_errors=True)  # an interrupted command has no time
+        commands[module] = [*flags, *own_flags.split(), "--run_name", folder.name, *options.further]
+    plain_seconds, early_seconds = time_side_by_side(commands)
+
+    comparison = read_json(RunFolder(early).last_comparison_path)
+    samples, kept = comparison["saved"]["samples"]
+    of_plain = measure_models("plain", open_run(plain), plain_seconds, samples)
+    of_early = measure_models("early pruning", open_stage2(open_run(early), comparison), early_seconds, kept)
+    return of_plain | of_early
+
+
+def time_side_by_side(commands: dict[str, list[str]]) -> list[float]:
+    """Return the processor seconds of each module with its flags."""
+    with ProcessPoolExecutor(len(commands), mp_context=get_context("spawn")) as pool:
+        return list(pool.map(time_command, commands, commands.values()))
+
+
+def open_run(folder: Path) -> FinishedRun:
+    """Return the stage 1 in a folder."""
+    return open_finished_run(make_config(PruningConfig, {"stage1_dir": str(folder), "quiet": True}))
+
+
+def measure_models(name: str, run: FinishedRun, seconds: float, samples: int) -> Results:
+    """Return the results of a run's model, and of that model refitted."""
+    start = time.process_time()
+    refitted = refit_model(run).results["test_accuracy"]
+    return {
+        name: [run.summary["test_accuracy"], seconds, samples],
+        f"{name}, refitted": [refitted, seconds + time.process_time() - start, samples],
+    }
+
+
+if __name__ == "__main__":
+    raise SystemExit(main())
