@@ -33,6 +33,7 @@ from decentralized.training.core.validation_set import (
     say_drawn_validation,
     warn_of_missing_classes,
 )
+from decentralized.training.measuring.final_result import add_simple_models
 from decentralized.training.protocols import load_protocol
 from decentralized.training.runner import check_packages, prepare_run
 from decentralized.training.scoring import own_methods, scoring_needs
@@ -221,6 +222,7 @@ def open_finished_run(config: PruningConfig, introduce: Introduce | None = None)
     with advise_for_stage1(config):
         job = stored.build_job()
         check_same_run(run_dir, job)
+    add_simple_models(job, run_dir)
     if config.has_added_checks:
         job = trust_held_out_labels(job)
     check_continuation(config, job)

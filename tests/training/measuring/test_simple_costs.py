@@ -10,7 +10,7 @@ import pytest
 from sklearn.linear_model import LogisticRegression
 
 import decentralized as dl
-from decentralized import main
+from decentralized import main, main_pruned
 from decentralized.data.tasks.classification import Classification
 from decentralized.data.tasks.multilabel import Multilabel
 from decentralized.training.measuring import simple_costs, simple_models
@@ -137,6 +137,19 @@ def test_a_program_adds_the_model_to_each_seed(tmp_path, table, costly_trees, ca
     assert again.folder == run.folder and LEFT_OUT not in again.summary and TREES in again.summary["leads"]
     mixed = summarize_seeds([again.seeds[1].summary, first_summary])
     assert mixed[LEFT_OUT] == [TREES] and list(mixed["simple_models"]) == list(mixed["leads"]) == [LINEAR]
+
+
+@pytest.mark.slow
+@pytest.mark.filterwarnings("ignore:only .* validation samples")
+def test_a_finished_pruning_adds_the_model_to_stage_1(tmp_path, table, costly_trees, capsys):
+    words = [word for flag, value in QUICK.items() for word in (f"--{flag}", value)]
+    words += ["--dataset_path", table, "--results_dir", tmp_path, "--run_name", "a", "--no-plots"]
+    words += ["--pruning_algorithm", "random"]
+    assert main_pruned.main(words) == 0
+    assert capsys.readouterr().err.count(ADVICE) == 1
+    assert main_pruned.main([*words, "--resume", "--all_simple_models"]) == 0
+    assert TREES in read_summary(tmp_path / "a" / "stage1")["leads"]
+    assert len(read_times(tmp_path / "a")) == 1  # nothing was trained
 
 
 @pytest.mark.slow
