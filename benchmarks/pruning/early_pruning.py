@@ -1,9 +1,9 @@
-"""Compare an early pruning by IF with one plain training, by accuracy and by the processor time of whole commands.
+"""Compare early prunings by IF with one plain training, by accuracy and by the processor time of whole commands.
 
     python -m benchmarks.pruning.early_pruning --cifar FOLDER    the same command continues
 
-benchmarks/pack_cifar.py fills FOLDER. Both commands read a folder of images and draw their figures, and neither trains
-a control. They run side by side, so that a busy machine slows both alike. Further flags go to both.
+benchmarks/pack_cifar.py fills FOLDER. All commands read a folder of images and draw their figures, and none trains a
+control. They run side by side, so that a busy machine slows them alike. Further flags go to all of them.
 A refit fits the last layer to the validation images. Its time is added to that of its command.
 """
 
@@ -27,11 +27,11 @@ from decentralized.training.scoring.stage1 import FinishedRun, open_finished_run
 from decentralized.utils.config.parser import make_config
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.run_files import read_json
+from decentralized.utils.stored.run_files import read_json, read_partition
 
-TRAINING = "--model cnn_quick --augment flip --threads 1 --quiet"
+TRAINING = "--model cnn_quick --augment flip --no-compare_alone --threads 1 --quiet"
 PLAIN = "--epochs 8"
-EARLY = "--epochs 3 --stage2_from stage1 --stage2_epochs 3 --pruning_algorithm if --train_ratio auto --no-control"
+EARLY = "--epochs 3 --stage2_from stage1 --pruning_algorithm if --train_ratio auto --no-control"
 
 Results = dict[str, list[float]]  # the accuracy, the seconds and the training samples of each model
 
@@ -40,6 +40,7 @@ class Options(FurtherOptions):
     cifar: str = option("", "folder with cifar10.npz")
     labels: tuple[str, ...] = option(("pairs", "worst", "clean"), "of the training images", names=LABELS)
     seeds: tuple[int, ...] = option((101, 102, 103), "of the runs")
+    further_epochs: tuple[int, ...] = option((3, 2), "of stage 2", POSITIVE)
     training_images: int = option(8000, "of all workers together", POSITIVE)
     test_images: int = option(3000, "on which the accuracy is measured", POSITIVE)
     results_dir: str = option("results/benchmarks/early_pruning", "where the trainings and the results are stored")
@@ -69,38 +70,42 @@ def format_seeds(values: list[float], form: str) -> str:
 
 
 def measure_seed(options: Options, labels: str, seed: int) -> Results:
-    """Run both commands, and refit their models."""
+    """Run the commands, and refit their models."""
     results = Path(options.results_dir)
     flags = list_image_flags(options.cifar, results, labels, options.training_images, options.test_images)
     flags += [*TRAINING.split(), "--seed", str(seed), "--results_dir", str(results)]
-    load_data(options.parse_further(PruningConfig, *flags))  # both commands then find the images decoded
-    plain, early = (results / f"{labels}-{seed}-{name}" for name in ("plain", "early"))
-    commands = {}
-    for module, folder, own_flags in ("main", plain, PLAIN), ("main_pruned", early, EARLY):
+    load_data(options.parse_further(PruningConfig, *flags))  # all commands then find the images decoded
+    own_flags = {"plain": PLAIN}
+    own_flags |= {f"3+{epochs}": f"{EARLY} --stage2_epochs {epochs}" for epochs in options.further_epochs}
+    folders = {name: results / f"{labels}-{seed}-{name}" for name in own_flags}
+    commands = []
+    for name, folder in folders.items():
         shutil.rmtree(folder, ignore_errors=True)  # an interrupted command has no time
-        commands[module] = [*flags, *own_flags.split(), "--run_name", folder.name, *options.further]
-    plain_seconds, early_seconds = time_side_by_side(commands)
+        words = [*flags, *own_flags[name].split(), "--run_name", folder.name, *options.further]
+        commands.append(("main" if name == "plain" else "main_pruned", words))
 
-    comparison = read_json(RunFolder(early).last_comparison_path)
-    samples, kept = comparison["saved"]["samples"]
-    of_plain = measure_models("plain", open_run(plain), plain_seconds, samples)
-    of_early = measure_models("early pruning", open_stage2(open_run(early), comparison), early_seconds, kept)
-    return of_plain | of_early
+    measured: Results = {}
+    for (name, folder), seconds in zip(folders.items(), time_side_by_side(commands), strict=True):
+        measured |= measure_models(name, open_last_stage(folder), seconds)
+    return measured
 
 
-def time_side_by_side(commands: dict[str, list[str]]) -> list[float]:
+def time_side_by_side(commands: list[tuple[str, list[str]]]) -> list[float]:
     """Return the processor seconds of each module with its flags."""
     with ProcessPoolExecutor(len(commands), mp_context=get_context("spawn")) as pool:
-        return list(pool.map(time_command, commands, commands.values()))
+        return list(pool.map(time_command, *zip(*commands, strict=True)))
 
 
-def open_run(folder: Path) -> FinishedRun:
-    """Return the stage 1 in a folder."""
-    return open_finished_run(make_config(PruningConfig, {"stage1_dir": str(folder), "quiet": True}))
+def open_last_stage(folder: Path) -> FinishedRun:
+    """Return the stage 2 in a folder, or else its stage 1."""
+    stage1 = open_finished_run(make_config(PruningConfig, {"stage1_dir": str(folder), "quiet": True}))
+    path = RunFolder(folder).last_comparison_path
+    return open_stage2(stage1, read_json(path)) if path.is_file() else stage1
 
 
-def measure_models(name: str, run: FinishedRun, seconds: float, samples: int) -> Results:
+def measure_models(name: str, run: FinishedRun, seconds: float) -> Results:
     """Return the results of a run's model, and of that model refitted."""
+    samples = sum(map(len, read_partition(run.run_dir)))
     start = time.process_time()
     refitted = refit_model(run).results["test_accuracy"]
     return {

@@ -31,13 +31,14 @@ def read_rows(capsys):
 
 def test_both_commands_are_compared_and_stored(words, tmp_path, monkeypatch, capsys):
     def run_commands(commands):
-        return [100 + main.main(commands["main"]), 90 + main_pruned.main(commands["main_pruned"])]
+        (_, plain), (_, early) = commands
+        return [100 + main.main(plain), 90 + main_pruned.main(early)]
 
-    words += ["--results_dir", tmp_path, *"--labels worst --seeds 1 --model mlp --no-plots".split()]
+    words += ["--results_dir", tmp_path, *"--labels worst --seeds 1 --further_epochs 3 --model mlp --no-plots".split()]
     monkeypatch.setattr(early_pruning, "time_side_by_side", run_commands)
     assert early_pruning.main(words) == 0
     plain, _, early, _ = rows = read_rows(capsys)
-    assert (plain[1], plain[6], early[1], early[5]) == ("plain", "120", "early pruning", "0.90 (0.90)")
+    assert (plain[1], plain[6], early[1], early[5]) == ("plain", "120", "3+3", "0.90 (0.90)")
     assert int(early[6]) < 120
 
     monkeypatch.setattr(early_pruning, "time_side_by_side", None)

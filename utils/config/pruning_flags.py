@@ -41,6 +41,7 @@ from decentralized.utils.registry import (
     Share,
     get_reader_name,
     get_selection_entry,
+    import_place,
     list_selections,
 )
 from decentralized.utils.stored.formats import FORMAT, Rules
@@ -66,6 +67,7 @@ SCORING_FLAGS = {  # which also count where --stage 1 only computes scores
 
 # The methods with two formulas, and the flags that only their published one has
 WITH_TWO_FORMULAS = {"dice": ("dice_hops", "dice_rounds"), "delete": ("delete_checkpoints",)}
+FORMULAS = "decentralized.training.scoring.formulas"  # which reads the data, and so lies in a higher layer
 
 METHODS = (*INFLUENCE, "noprune")
 COMPARED = tuple(name for name in INFLUENCE if name not in (*BASELINES, DEEP_METHOD))
@@ -460,6 +462,14 @@ class PruningConfig(
         """Return the method that ``--methods`` names for ``--explain``; None where the run decides."""
         is_named = self.explain and len(self.methods) == 1 and not (self.audit or self.sweep)
         return self.methods[0] if is_named else None
+
+    def choose_default_formula(self, method: str) -> str:
+        """Return the formula of a method where no flag names one. Released programs call this."""
+        return import_place(f"{FORMULAS}:choose_default_formula")(self, method)
+
+    def is_centred(self, method: str) -> bool:
+        """Return whether a method gives centred scores. Released programs call this."""
+        return import_place(f"{FORMULAS}:is_centred")(self, method)
 
     def implies_published_formula(self, method: str) -> bool:
         """Return whether DICE or Delete defaults to its published formula, however long the training is. A ledger pays

@@ -15,6 +15,7 @@ RUNS = {
 ELSEWHERE = {  # of several processes, private and failing runs, and tables
     "crossed_bytes", "processes", "privacy", "isolated", "simple_models", "averaged_after", "constant_answer",
     "compared_by", "test_auroc", "owners", "own_test_METRIC", "model_difference", "is_guessing",
+    "simple_models_left_out",
 }  # fmt: skip
 METRICS = re.compile("_(accuracy|rmse|mae|skill)(?=$|_)")
 
