@@ -7,7 +7,6 @@ from typing import Any
 from decentralized.data.tables.table_files import one_line
 from decentralized.pruning.cleaned_run import count_suspects, retrain_cleaned
 from decentralized.pruning.publishing import publish_run
-from decentralized.pruning.stage2.stage2_course import is_trained_alike
 from decentralized.training.core.data_split import load_data
 from decentralized.training.labels.earlier_corrections import tabulate_for_review
 from decentralized.training.labels.label_check import check_task
@@ -34,9 +33,12 @@ def clean_labels(config: PruningConfig, action: str) -> dict[str, Any]:
     check = load_record(stage1)
     publish_check(check, config.plots)
     results = {}
-    has_own_length = config.stage2_epochs is not None and not is_trained_alike(stage1)
-    is_needed = has_own_length or RunFolder(stage1.folder).is_seed  # a comparison over seeds needs every seed
+    has_further_epochs = config.is_continued and config.stage2_epochs is not None
+    is_needed = RunFolder(stage1.folder).is_seed  # a comparison over seeds needs every seed
     if count_suspects(check) or is_needed or (action == "relabel" and can_refit(stage1.job)):
+        results["comparison"] = retrain_cleaned(stage1, check, action)
+    elif has_further_epochs and stage1.job.execution.rules.has_epochs_without_corrections:
+        print("no training label is called wrong, so stage 2 only continues the training")
         results["comparison"] = retrain_cleaned(stage1, check, action)
     else:
         print("no training label is called wrong, so there is nothing to train again")

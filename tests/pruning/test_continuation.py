@@ -149,7 +149,15 @@ def test_given_epochs_are_trained_once_if_nothing_goes(tmp_path, monkeypatch, ca
     comparison = load(run / "comparison.json")
     assert comparison["saved"] == {"samples": [300, 300], "rounds": [6, 6]}
     assert len(list(run.glob("stage2*"))) == stages
-    assert ("nothing was removed, so any gain" in capsys.readouterr().out) == (stages == 1)
+    assert ("nothing was removed, so no difference" in capsys.readouterr().out) == (stages == 1)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("flags, is_trained", [(CONTINUE, True), ((), False), ((*CONTINUE, "--rules", "16"), False)])
+def test_a_correction_of_no_label_only_continues_a_new_run(tmp_path, capsys, flags, is_trained):
+    run = prune(tmp_path, "--wrong_labels", "relabel", "--stage2_epochs", "1", "--no-control", *flags)
+    assert bool(list(run.glob("stage2*"))) == is_trained
+    assert ("so stage 2 only continues" if is_trained else "nothing to train again") in capsys.readouterr().out
 
 
 @pytest.mark.slow

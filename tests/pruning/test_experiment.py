@@ -162,7 +162,7 @@ def test_a_model_that_guesses_gets_no_verdict(tmp_path, capsys):
 def test_warnings_of_flags_come_once_before_the_training(tmp_path, capsys):
     prune(tmp_path, "--pruning_algorithm", "delete", *TOP, "--lr", "0.2", "--seeds", "2", "--no-quiet", "--no-control")
     before, _, after = capsys.readouterr().err.partition("on cpu, random weights")
-    causes = "suit only short trainings", "removing 40 %"
+    causes = "are unlikely to predict retraining", "removing 40 %"
     assert [sum(cause in line for cause in causes) for line in before.splitlines()].count(1) == 2
     assert after and not any(cause in after for cause in causes)
 

@@ -138,7 +138,7 @@ def test_several_seeds_are_listed_and_each_has_its_model(tmp_path, capsys):
     ("--wrong_labels relabel --resume", ", unless finished: stage 2 on the corrected labels"),
     ("--train_ratio auto --no-control", ": stage 2 on what does not harm"),
     ("--train_ratio auto --stage2_from stage1 --stage2_epochs 2", ": stage 2 for 2 more epochs on what does not harm "
-     "and its random control; all samples for as many steps (--no-control omits the controls)"),
+     "and its random control; all samples for as many steps (--no-control trains no control)"),
     ("--wrong_labels relabel --stage2_from stage1 --stage2_epochs 1", ": stage 2 for 1 more epoch on the corrected "
      "labels; all samples for as many steps"),
     ("--sweep 0.5 0.2 --methods if", ": 2 prunings for the sweep"),

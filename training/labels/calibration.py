@@ -9,7 +9,7 @@ classes that are rare or that few workers hold. The terms are the mean outputs, 
 An owner in a team has few samples, often of few classes. Fitted to these alone, so many parameters would explain
 its wrong labels as doubts of the model. So where the team's model is good, its outputs are taken nearly as they are.
 
-Legend: S states, m samples, k of them, C classes, F features of a table, K terms, P parameters.
+Legend: S states, m samples, C classes, F features of a table, K terms, P parameters.
 """
 
 from __future__ import annotations
@@ -50,19 +50,19 @@ class Calibration:
 
     @classmethod
     def of_outputs(
-        cls, outputs_SmC: np.ndarray, rows_mF: np.ndarray | None = None, k: int | None = None
+        cls, outputs_SmC: np.ndarray, rows_mF: np.ndarray | None = None, fitted: int | None = None
     ) -> Calibration:
-        """Centre and scale the outputs of a model, and the rows of a table where the samples are such. The first ``k``
-        samples set the scales; by default all do."""
+        """Centre and scale the outputs of a model, and the rows of a table where the samples are such. Only the first
+        ``fitted`` samples set the scales; by default all do."""
         S, m, C = outputs_SmC.shape
         outputs_SmC = outputs_SmC - outputs_SmC.mean(2, keepdims=True)
-        outputs_SmC -= outputs_SmC[:, :k].mean(1, keepdims=True)
-        outputs_SmC /= S * (outputs_SmC[:, :k].mean(0).std() or 1.0)
+        outputs_SmC -= outputs_SmC[:, :fitted].mean(1, keepdims=True)
+        outputs_SmC /= S * (outputs_SmC[:, :fitted].mean(0).std() or 1.0)
         terms = [np.zeros((m, 0), outputs_SmC.dtype)]
         if C <= MOST_CLASSES:
-            terms.append(scale_terms(outputs_SmC.sum(0), OF_OUTPUTS, k))
+            terms.append(scale_terms(outputs_SmC.sum(0), OF_OUTPUTS, fitted))
         if rows_mF is not None and rows_mF.shape[1] <= MOST_FEATURES:
-            terms.append(scale_terms(rows_mF, OF_ROW, k))
+            terms.append(scale_terms(rows_mF, OF_ROW, fitted))
         return cls(outputs_SmC, np.concatenate(terms, 1))
 
     @classmethod
@@ -143,10 +143,10 @@ class QuickCalibration(Calibration):
 
     @classmethod
     def of_outputs(
-        cls, outputs_SmC: np.ndarray, rows_mF: np.ndarray | None = None, k: int | None = None
+        cls, outputs_SmC: np.ndarray, rows_mF: np.ndarray | None = None, fitted: int | None = None
     ) -> Calibration:
         """Centre and scale the outputs. Beyond MOST_CLASSES, too few samples of each are fitted to learn from rows."""
-        return super().of_outputs(outputs_SmC, rows_mF if outputs_SmC.shape[2] <= MOST_CLASSES else None, k)
+        return super().of_outputs(outputs_SmC, rows_mF if outputs_SmC.shape[2] <= MOST_CLASSES else None, fitted)
 
     def select(self, places: np.ndarray) -> QuickCalibration:
         """Return some of the samples, in float32."""
@@ -165,9 +165,7 @@ class QuickCalibration(Calibration):
 
     def compute_probabilities(self, parameters_P: np.ndarray) -> np.ndarray:
         """Return the probabilities [m, C] of the true class."""
-        probabilities_mC = np.exp(self.compute_logits(parameters_P))
-        probabilities_mC /= probabilities_mC.sum(1, keepdims=True)
-        return probabilities_mC
+        return normalize_logits(self.compute_logits(parameters_P))
 
     _predict_in_fit = compute_probabilities
 
@@ -209,7 +207,11 @@ class ColumnCalibration(Calibration):
         logits_Cm -= logits_Cm.max(0)
         return np.maximum(logits_Cm, LOWEST_LOGIT, out=logits_Cm).T
 
-    compute_probabilities = _predict_in_fit = QuickCalibration.compute_probabilities
+    def compute_probabilities(self, parameters_P: np.ndarray) -> np.ndarray:
+        """Return the probabilities [m, C] of the true class."""
+        return normalize_logits(self.compute_logits(parameters_P))
+
+    _predict_in_fit = compute_probabilities
 
     def fit_parameters(self, start_P: np.ndarray, likelihood_mC: np.ndarray, steps: int) -> np.ndarray:
         """Fit as the base class does."""
@@ -219,7 +221,14 @@ class ColumnCalibration(Calibration):
         return np.tensordot(self.outputs_SmC.swapaxes(1, 2), slopes_mC.T, 2)
 
 
-def scale_terms(terms_mK: np.ndarray, length: float, k: int | None = None) -> np.ndarray:
-    """Return terms whose first ``k`` rows are centred, and have this length on average."""
-    centred_mK = terms_mK - terms_mK[:k].mean(0)
-    return centred_mK * (length / (float(np.sqrt(np.square(centred_mK[:k]).sum(1).mean())) or 1.0))
+def normalize_logits(logits_mC: np.ndarray) -> np.ndarray:
+    """Return the softmax of logits whose highest is zero in each row."""
+    probabilities_mC = np.exp(logits_mC)
+    probabilities_mC /= probabilities_mC.sum(1, keepdims=True)
+    return probabilities_mC
+
+
+def scale_terms(terms_mK: np.ndarray, length: float, fitted: int | None = None) -> np.ndarray:
+    """Return terms whose first ``fitted`` rows are centred, and have this length on average."""
+    centred_mK = terms_mK - terms_mK[:fitted].mean(0)
+    return centred_mK * (length / (float(np.sqrt(np.square(centred_mK[:fitted]).sum(1).mean())) or 1.0))

@@ -16,6 +16,7 @@ import warnings
 from collections.abc import Sequence
 
 from decentralized.training.core.data_split import load_data, resolve_workers, split_ids
+from decentralized.utils.config.algorithm_flags import IN_STEPS
 from decentralized.utils.config.pruning_flags import WITH_TWO_FORMULAS, PruningConfig
 from decentralized.utils.process.progress import say_once
 from decentralized.utils.registry import INFLUENCE, is_of_user
@@ -28,8 +29,10 @@ FARTHEST_PUBLISHED = 16
 # 0.06. Beyond, neither formula was reliable, and the centred one pruned better.
 FARTHEST_WITH_ADAM = 0.1
 
-TOO_LONG = "dice and delete suit only short trainings, and only by their published formulas; use cascade or kfac"
-TOO_SHORT = "the centred formula fails in many short trainings; use --score_formula published"
+# Why scores may not predict retraining:
+LONG_TRAINING = "dice and delete suit only shorter trainings; use cascade or kfac"
+CENTRED_AND_LONG = "neither formula predicts so long a training; use cascade or kfac"
+CENTRED_AND_SHORT = "the published formula predicts this training better; use --score_formula published"
 
 
 def has_two_formulas(method: str) -> bool:
@@ -54,12 +57,15 @@ def is_published_by_length(config: PruningConfig) -> bool:
 
 
 def is_short(config: PruningConfig) -> bool:
-    """Tell whether the published formulas predict a training better. An early end does not count, since seeds of one
+    """Tell whether the published formulas predict a training better. ``--patience`` does not count, since seeds of one
     experiment would then differ in their formulas."""
     config = resolve_workers(config)
     train_ids, _ = split_ids(config, load_data(config))
     steps_per_epoch = math.ceil(len(train_ids) / (config.num_workers * config.batch_size))
     steps = math.ceil(config.epochs * steps_per_epoch)
+    if config.max_rounds:
+        round_steps = config.local_steps if IN_STEPS.counts(config) else config.local_epochs * steps_per_epoch
+        steps = min(steps, math.ceil(config.max_rounds * round_steps))
     if uses_sgd(config):
         return config.lr / (1 - config.momentum) * steps <= FARTHEST_PUBLISHED
     return config.lr * steps <= FARTHEST_WITH_ADAM
@@ -78,6 +84,12 @@ def name_formula(config: PruningConfig, method: str) -> str:
     return method
 
 
+def strip_formula(label: str) -> str:
+    """Return the method that :func:`name_formula` has given this name. Other names stay."""
+    method, _, formula = label.rpartition("_")
+    return method if has_two_formulas(method) and formula in ("centred", "published") else label
+
+
 def announce_formula(config: PruningConfig, method: str) -> None:
     """Say by which formula a method scores. Warn of the centred one where the other would predict better."""
     if not has_two_formulas(method):
@@ -89,7 +101,7 @@ def announce_formula(config: PruningConfig, method: str) -> None:
         if not is_short(config):
             line += ", which finds wrong labels but predicts retraining badly"
         elif not config.audit:  # which measures it
-            warnings.warn(f"{describe_doubt([name], TOO_SHORT)} (docs/manual/influence.md)", stacklevel=3)
+            warnings.warn(f"{describe_doubt([name], CENTRED_AND_SHORT)} (docs/manual/influence.md)", stacklevel=3)
     if not config.quiet:
         say_once(f"{line}; --score_formula changes it")
 

@@ -136,14 +136,14 @@ def doubt_flags(
     if not limits.needs_smooth_training:
         return None
     if formulas.is_centred(config, method) and not config.only_explains:  # explanations use the published formulas
-        return formulas.TOO_SHORT if formulas.is_short(config) else formulas.TOO_LONG
+        return formulas.CENTRED_AND_SHORT if formulas.is_short(config) else formulas.CENTRED_AND_LONG
     distance = config.lr / (1 - config.momentum) * steps
     if config.smooth_layers and job.execution.rules.has_enlarged_weights and has_batch_norm(job.model):
         distance /= ENLARGED**2  # a step turns larger weights less, and has a smaller gradient there
     is_sgd = formulas.uses_sgd(config)
     is_long = distance > FARTHEST_FIRST_ORDER if is_sgd else config.lr * steps > formulas.FARTHEST_WITH_ADAM
     if limits.needs_short_training and is_long:
-        return formulas.TOO_LONG
+        return formulas.LONG_TRAINING
     if smoothness is not None:
         return None if smoothness >= SMOOTH else f"the metasmoothness of this run is {smoothness:.2f}; use kfac"
     if reason := find_rough_part(job):

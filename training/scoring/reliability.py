@@ -35,7 +35,7 @@ from decentralized.training.core.prepared_job import Job
 from decentralized.training.core.validation_set import advise_more_validation
 from decentralized.training.measuring.guessing import is_guessing
 from decentralized.training.scoring import retrain
-from decentralized.training.scoring.formulas import describe_doubt, name_formula
+from decentralized.training.scoring.formulas import describe_doubt, name_formula, strip_formula
 from decentralized.training.scoring.method_limits import (
     SMOOTH,
     choose_explainer,
@@ -146,7 +146,7 @@ def doubt_pruning_scores(stage1: Stage1, method: str) -> str | None:
 
     It is found anew, since stored scores are used again without their warning.
     """
-    return doubt_scores(stage1, method, has_ranks=get_selection_entry(stage1.selection).is_ranking)
+    return doubt_scores(stage1, strip_formula(method), has_ranks=get_selection_entry(stage1.selection).is_ranking)
 
 
 def doubt_scores(stage1: Stage1, method: str, has_ranks: bool = True) -> str | None:

@@ -134,13 +134,11 @@ KFAC = When(
 )
 DICE = When(
     lambda c: _asks_for_published(c, "dice"),
-    "it needs the method dice (--pruning_algorithm dice), and only another value than the default selects the "
-    "published formula",
+    "it needs the method dice (--pruning_algorithm dice), and another value or --score_formula published",
 )
 DELETE = When(
     lambda c: _asks_for_published(c, "delete"),
-    "it needs the method delete (--pruning_algorithm delete), and only another value than the default selects the "
-    "published formula",
+    "it needs the method delete (--pruning_algorithm delete), and another value or --score_formula published",
 )
 FORMULA = When(lambda c: bool(_methods(c) & {*WITH_TWO_FORMULAS}), "it needs the method dice or delete")
 IF = When(lambda c: _uses(c, "if"), "it needs the method if (--pruning_algorithm if)")

@@ -369,6 +369,8 @@ class Rules(int):
     has_brief_label_check = Since(17)
     # a continued pruning that removes nothing has no controls; before, they repeated it
     has_distinct_controls = Since(17)
+    # --wrong_labels continues for the given --stage2_epochs even if no label is wrong; before, it trained nothing
+    has_epochs_without_corrections = Since(17)
 
 
 def record_rules(rules: int) -> dict[str, int]:

@@ -174,11 +174,8 @@ def describe_left_out_models(summary: Mapping[str, Any]) -> str:
     names = Result.of(summary).left_out_models
     if not names:
         return ""
-    condition = "" if summary.get("team") else "with --resume, "  # a real owner always resumes
-    return (
-        f"the model is not compared with {' and '.join(names)}, which would take long to fit: add --all_simple_models; "
-        f"{condition}nothing is trained again"
-    )
+    flags = "--all_simple_models" if summary.get("team") else "--all_simple_models and --resume"  # owners resume
+    return f"the model is not compared with {' and '.join(names)}, which would take long to fit: add {flags}"
 
 
 def relate_to_forecasts(result: Result) -> dict[str, str]:
@@ -241,7 +238,7 @@ LABELS_IN_WEIGHTS = "the former labels still act through the weights"
 TOO_FEW_SEEDS = "two seeds are too few to tell"
 NO_VERDICT = "no verdict, because the model of stage 1 is no better than guessing"
 FURTHER_STEPS = "the further steps alone may explain a gain: remove --no-control to measure that"
-ONLY_FURTHER_STEPS = "nothing was removed, so any gain comes from the further training"
+ONLY_CONTINUED = "nothing was removed, so no difference is due to the pruning"
 NOTHING_REMOVED = "no sample is measurably harmful or called wrong, so nothing was removed or trained again"
 LOSS = Metric("loss", higher_is_better=False)
 NO_CHECK = "the samples were chosen without the label check"
@@ -432,7 +429,7 @@ def _list_caveats(record: Mapping[str, Any]) -> list[str]:
         elif record["ratio"] < 1:
             caveats.append(STILL_IN_WEIGHTS)
         if record.get("over_equal_steps") is None:
-            caveats.append(ONLY_FURTHER_STEPS if _has_same_samples(record) else FURTHER_STEPS)
+            caveats.append(ONLY_CONTINUED if _has_same_samples(record) else FURTHER_STEPS)
     elif after < before and record["algorithm"] != "noprune":
         caveat = "stage 2 was shorter, and that alone may explain a worse result than with all samples"
         if record.get("over_equal_steps") is None and not record.get("models"):  # which may have its own length

@@ -162,7 +162,7 @@ def test_an_owner_adds_the_model_to_its_finished_run(tmp_path, costly_trees, cap
         team = SmallTeam(tmp_path, tables, "--model mlp --epochs 1")
     commands = () if is_private else ("train",)
     team.finish(*commands)
-    assert f"{ADVICE}--all_simple_models; nothing" in capsys.readouterr().err
+    assert f"{ADVICE}--all_simple_models\n" in capsys.readouterr().err
     team.finish(*commands, flags={"all_simple_models": True})
     summary = read_summary(team.runs[0].stage1)
     assert LEFT_OUT not in summary and TREES in summary["simple_models"]

@@ -8,7 +8,7 @@ import torch
 import decentralized as dl
 from decentralized.training.scoring import formulas
 from decentralized.training.scoring.audit import measure_changes
-from decentralized.training.scoring.reliability import doubt_scores, find_doubt
+from decentralized.training.scoring.reliability import doubt_pruning_scores, doubt_scores, find_doubt
 from decentralized.training.scoring.retrain import draw_groups
 from decentralized.training.scoring.stage1 import open_stage1
 from decentralized.utils.config.parser import parse
@@ -47,7 +47,10 @@ def has_centred_scores(run):
         ("--model mlp --epochs 5", 1294, "published"),
         ("--model mlp --epochs 5", 2000, "centred"),
         ("--model mlp --epochs 8", 1294, "centred"),
-        ("--model mlp --epochs 8 --patience 1 --max_rounds 2", 1294, "centred"),
+        ("--model mlp --epochs 8 --patience 1", 1294, "centred"),
+        ("--model mlp --epochs 100 --max_rounds 20", 1294, "published"),
+        ("--model mlp --epochs 100 --max_rounds 20 --local_steps 4", 1294, "centred"),
+        ("--model mlp --epochs 100 --max_rounds 20 --protocol fedavg --momentum 0.9", 1294, "centred"),
         ("--model mlp --epochs 8 --momentum 0.5", 1294, "published"),
         ("--model mlp --epochs 10 --optimizer adamw --lr 0.001", 1294, "published"),
         ("--model mlp --epochs 3 --optimizer adamw --lr 0.01", 1294, "centred"),
@@ -82,7 +85,9 @@ def test_centred_scores_of_a_short_training_get_a_warning(tmp_path, capsys):
         centred.scores("dice")
     audit = {"run": stage1.job.identity["digest"], "target": "nodes", "objective": "error"}
     write_json(stage1.folder / "audit.json", audit | {"methods": {"dice": {"lds": 0.9, "interval": [0.8, 1]}}})
-    assert find_doubt(centred, "dice") == formulas.TOO_SHORT  # that audit was of the other formula
+    assert find_doubt(centred, "dice") == formulas.CENTRED_AND_SHORT  # that audit was of the other formula
+    ranking = open_run(tmp_path, *DICE, "--score_formula", "centred", "--selection", "top")
+    assert doubt_pruning_scores(ranking, ranking.label("dice")) == formulas.CENTRED_AND_SHORT
 
 
 @pytest.mark.parametrize("flags", [("--lr", "0.3"), ("--optimizer", "adamw")])
@@ -90,7 +95,7 @@ def test_centred_scores_of_a_long_training_are_doubted_too(tmp_path, capsys, fla
     stage1 = open_run(tmp_path, *DICE, *flags, "--no-quiet")
     stage1.scores("dice")
     assert "centred formula, which finds wrong labels but predicts retraining badly" in capsys.readouterr().err
-    assert doubt_scores(stage1, "dice") == formulas.TOO_LONG
+    assert doubt_scores(stage1, "dice") == formulas.CENTRED_AND_LONG
 
 
 @pytest.mark.slow
@@ -108,7 +113,9 @@ def test_all_commands_agree_on_the_formula_until_the_run_gets_longer(tmp_path, c
 @pytest.mark.slow
 def test_a_short_run_of_format_16_stays_centred(tmp_path, capsys):
     train(tmp_path, "--rules", "16")
-    assert open_run(tmp_path, *DICE).scores("dice")[1].name == "dice.zarr" and has_centred_scores(tmp_path / "run")
+    with pytest.warns(UserWarning, match="use --score_formula published"):
+        _, path = open_run(tmp_path, *DICE).scores("dice")
+    assert path.name == "dice.zarr" and has_centred_scores(tmp_path / "run")
     run = prune(tmp_path, *PRUNED)
     printed = capsys.readouterr()
     assert "centred DICE" in printed.out and printed.err.count("use --score_formula published") == 1
