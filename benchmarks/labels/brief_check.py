@@ -1,10 +1,10 @@
-"""Compare the brief label check of photographs with the check by all eight models, on the same runs.
+"""Compare the brief label check of photographs with that of format 16, on the same runs.
 
     python -m benchmarks.labels.brief_check --cifar FOLDER    the same command continues
 
 benchmarks/pack_cifar.py fills FOLDER. Every combination of the options is trained, and a row has the means over the
 seeds. "Called" counts the training labels that are called wrong, and has the largest count of a seed.
-Further flags are those of main_pruned.py.
+Format 16 takes eight models, or three in a large run. Further flags are those of main_pruned.py.
 
 Legend: n training samples, S states, m training and validation samples, C classes.
 """
@@ -24,14 +24,14 @@ from decentralized.benchmarks.harness import POSITIVE, FurtherOptions, Report, b
 from decentralized.benchmarks.image_subsets import list_true_labels
 from decentralized.benchmarks.stored_results import load_result
 from decentralized.benchmarks.tables import Table
-from decentralized.training.labels.checked_run import choose_judging_rounds, find_models, prepare_check
+from decentralized.training.labels.checked_run import choose_judging_rounds, prepare_check
 from decentralized.training.labels.label_check import check_labels, judge_together
 from decentralized.training.labels.model_outputs import collect_outputs
 from decentralized.training.labels.sample_record import SampleRecord
 from decentralized.training.scoring.stage1 import open_stage1
 from decentralized.training.storage.added_checks import trust_held_out_labels
-from decentralized.training.storage.kept_models import choose_rounds
 from decentralized.utils.config.pruning_flags import PruningConfig
+from decentralized.utils.stored.formats import Rules
 
 FLAGS = "--augment flip --pruning_algorithm if --threads 1 --resume --quiet"
 
@@ -74,19 +74,21 @@ def main(options: Options) -> Report:
 
 
 def measure_checks(config: PruningConfig, is_checked: bool) -> Results:
-    """Train a run, unless it is finished, and check its labels by eight models and by two."""
+    """Train a run, unless it is finished, and check its labels by the former rule and by two models."""
     stage1 = open_stage1(config)
     true_n = list_true_labels(stage1)
-    rounds = choose_rounds(stage1.summary["rounds"])
-    run = replace(prepare_check(stage1), moments=len(rounds), read_models=partial(find_models, stage1, rounds))
+    job = replace(stage1.job, execution=replace(stage1.job.execution, rules=Rules.before("has_brief_label_check")))
+    former = replace(stage1, job=trust_held_out_labels(job) if is_checked else job)
+    run = prepare_check(former)
     outputs_SmC = collect_outputs(run, has_test=False)
     if is_checked:
-        run = replace(run, job=trust_held_out_labels(run.job))
+        rounds = choose_judging_rounds(former)
         states = [rounds.index(done) for done in choose_judging_rounds(stage1)]
         by_two = judge_together(run, False, outputs_SmC[states])
     else:
         by_two = check_labels(stage1, has_test=False)
-    return {"eight": score_check(judge_together(run, False, outputs_SmC), true_n), "two": score_check(by_two, true_n)}
+    by_former = judge_together(run, False, outputs_SmC)
+    return {str(run.moments): score_check(by_former, true_n), "2": score_check(by_two, true_n)}
 
 
 def score_check(check: SampleRecord, true_n: np.ndarray) -> list[float]:
