@@ -155,6 +155,21 @@ class Noise:
         return likelihood_mC
 
 
+@dataclass(frozen=True)
+class NoiseFits:
+    """Hold the results of :func:`fit_noise` with one rate for all pairs and with a rate for each. ``gain``: the log
+    likelihood by which the latter leads. ``penalty``: for its further parameters."""
+
+    even: tuple[np.ndarray, Noise]
+    uneven: tuple[np.ndarray, Noise]
+    gain: float
+    penalty: float
+
+    def choose(self, pair_evidence: float) -> tuple[np.ndarray, Noise]:
+        """Return the fit with a rate for each pair if it gains this share of its penalty, and otherwise the other."""
+        return self.uneven if self.gain > pair_evidence * self.penalty else self.even
+
+
 def limit_unlearned_labels(counts_CC: np.ndarray, is_learned_C: np.ndarray) -> np.ndarray:
     """Return which share [C] of the seeming errors with each label counts, from the counts of true class and label.
 
@@ -232,6 +247,13 @@ def choose_noise(
 ) -> tuple[np.ndarray, Noise]:
     """Return as :func:`fit_noise` does. A model that confuses two classes looks much like labels that do, so all
     pairs have the same rate unless the labels clearly say otherwise."""
+    return fit_both_noises(calibration, labels_m, group_m, elsewhere_C).choose(pair_evidence)
+
+
+def fit_both_noises(
+    calibration: Calibration, labels_m: np.ndarray, group_m: np.ndarray, elsewhere_C: np.ndarray | None = None
+) -> NoiseFits:
+    """Fit one rate for all pairs of classes, and a rate for each."""
     even, uneven = (fit_noise(calibration, labels_m, group_m, is_even, elsewhere_C) for is_even in (True, False))
     m, C = len(labels_m), calibration.outputs_SmC.shape[2]
     of_even, of_uneven = (
@@ -239,7 +261,7 @@ def choose_noise(
         for probabilities_mC, noise in (even, uneven)
     )
     penalty = C / 2 * np.log1p(m / C)  # Schwarz's, for one rate of each class, from the samples of this class
-    return uneven if of_uneven - of_even > pair_evidence * penalty else even
+    return NoiseFits(even, uneven, of_uneven - of_even, penalty)
 
 
 def fit_noise(

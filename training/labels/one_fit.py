@@ -24,11 +24,16 @@ from decentralized.training.labels.label_noise import (
     Noise,
     add_batches,
     apply_bayes_rule,
-    choose_noise,
     find_known_classes,
+    fit_both_noises,
 )
 from decentralized.training.labels.memorization import remove_memorization
 from decentralized.training.labels.misfiled_batches import find_batches
+
+# Without their memorization, clean photographs lean towards similar classes, such as cats and dogs. Rates of pairs
+# then gain up to 0.005 for each sample. With labels that confuse three pairs, they gain 0.02.
+EVIDENCE_IF_CLEAN = 0.01  # of log likelihood
+CLEAN_RATE = 0.005  # of wrong labels under one rate for all pairs, below which labels look clean
 
 
 def judge_by_one_fit(
@@ -36,7 +41,7 @@ def judge_by_one_fit(
 ) -> tuple[Judgement, Judgement]:
     """Return the verdicts on the first k labels, and a second judgement of all m. Use that only for the test labels,
     since they can change its misfiled batches."""
-    _, m, C = outputs_SmC.shape
+    C = outputs_SmC.shape[2]
     k = len(group_k)
     labels_k = labels_m[:k]
     is_label_kC = labels_k[:, None] == np.arange(C)
@@ -44,14 +49,32 @@ def judge_by_one_fit(
     centred_SmC[:, :k] = remove_memorization(centred_SmC[:, :k], is_label_kC, is_trained_k, partial(softmax, axis=1))
     kind = QuickCalibration if C > MANY_CLASSES else ColumnCalibration
     calibration = kind.of_outputs(centred_SmC, fitted=k)
-    probabilities_mC, noise = choose_noise(calibration, labels_k, group_k, PAIR_EVIDENCE)
-    is_known_C = find_known_classes(probabilities_mC[:k], labels_k)
+    fits = fit_both_noises(calibration, labels_k, group_k)
+    outputs_mC = centred_SmC.mean(0)
+
+    likelier = fits.choose(PAIR_EVIDENCE)
+    learned, whole = judge_both_parts(*likelier, outputs_mC, labels_m, group_k)
+    _, even_noise = fits.even
+    is_clean = even_noise.rate_G[group_k].mean() < CLEAN_RATE and fits.gain < EVIDENCE_IF_CLEAN * k
+    if likelier is fits.even or not is_clean:
+        return learned, whole
+    # Such weak evidence for confused pairs still ranks the labels, but calls none wrong.
+    even_learned, even_whole = judge_both_parts(*fits.even, outputs_mC, labels_m, group_k)
+    return replace(even_learned, suspicion_m=learned.suspicion_m), replace(even_whole, suspicion_m=whole.suspicion_m)
+
+
+def judge_both_parts(
+    probabilities_mC: np.ndarray, noise: Noise, outputs_mC: np.ndarray, labels_m: np.ndarray, group_k: np.ndarray
+) -> tuple[Judgement, Judgement]:
+    """Return what :func:`judge_by_one_fit` does, for one fit."""
+    m, k = len(labels_m), len(group_k)
+    is_known_C = find_known_classes(probabilities_mC[:k], labels_m[:k])
 
     def judge_first_labels(count: int, noise: Noise, group_m: np.ndarray) -> Judgement:
         labels = labels_m[:count]
         judgement = apply_bayes_rule(probabilities_mC[:count], noise, labels, group_m, is_known_C)
-        outputs = centred_SmC[:, :count].mean(0)
-        return add_batches(judgement, find_batches(outputs, labels, judgement.probability_m, is_known_C, False))
+        batches = find_batches(outputs_mC[:count], labels, judgement.probability_m, is_known_C, is_table=False)
+        return add_batches(judgement, batches)
 
     learned = judge_first_labels(k, noise, group_k)
     if m == k:

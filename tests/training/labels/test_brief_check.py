@@ -118,12 +118,12 @@ def test_a_pruning_reads_each_image_twice_and_all_commands_share_its_fit(photos,
         return plain(samples, ids)
 
     monkeypatch.setattr(Samples, "plain", count_readings)
-    monkeypatch.setattr(one_fit, "choose_noise", Mock(wraps=one_fit.choose_noise))
+    monkeypatch.setattr(one_fit, "fit_both_noises", Mock(wraps=one_fit.fit_both_noises))
     monkeypatch.setattr(label_check, "judge_classes", None)
     run = prune(tmp_path, *photos, "--pruning_algorithm", "if", "--train_ratio", "auto", "--no-control")
     assert np.median(list(readings.values())) == 2
     assert check_labels.main([run, "--no-plots"]) == 0
-    assert one_fit.choose_noise.call_count == 1
+    assert one_fit.fit_both_noises.call_count == 1
 
     cleaned = pd.read_csv(run / "cleaned.csv")
     true = cleaned.iloc[:, 0].str.extract(r"(\w+)_\d+\.png")[0]
@@ -143,3 +143,17 @@ def test_test_labels_that_are_judged_later_or_rotated_change_no_other_verdict(ph
     rotated = label_check.check_labels(run)
     for check in whole, rotated:
         np.testing.assert_equal(check.judgement.expected_m[:210], learned.judgement.expected_m)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("share, is_found", [(0.04, False), (0.3, True)])
+def test_labels_that_look_clean_need_more_evidence_of_confused_pairs(monkeypatch, share, is_found):
+    generator, outputs, true_m = draw_outputs(3, m=4000, C=4, lead=8)
+    outputs[0, true_m < 2, :2] += 6 * np.eye(2)[1 - true_m[true_m < 2]]  # two similar classes
+    labels_m = np.where((true_m == 0) & (generator.random(4000) < share), 1, true_m)
+    given = outputs, labels_m, np.zeros(4000, bool), np.zeros(4000, int)
+    cautious, _ = judge_by_one_fit(*given)
+    monkeypatch.setattr(one_fit, "EVIDENCE_IF_CLEAN", 0.0)
+    ready, _ = judge_by_one_fit(*given)
+    assert ready.expected_m.sum() > 20 and (cautious.expected_m.sum() > 20) == is_found
+    np.testing.assert_equal(cautious.suspicion_m, ready.suspicion_m)
