@@ -174,8 +174,9 @@ def describe_left_out_models(summary: Mapping[str, Any]) -> str:
     names = Result.of(summary).left_out_models
     if not names:
         return ""
-    flags = "--all_simple_models" if summary.get("team") else "--all_simple_models and --resume"  # owners resume
-    return f"the model is not compared with {' and '.join(names)}, which would take long to fit: add {flags}"
+    models = " and ".join(names)
+    line = f"the model is not compared with {models}, which would take long to fit: add --all_simple_models"
+    return line if summary.get("team") else f"{line}; a finished run also needs --resume"  # a real owner always resumes
 
 
 def relate_to_forecasts(result: Result) -> dict[str, str]:
