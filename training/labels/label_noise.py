@@ -338,7 +338,7 @@ def judge_classes(
     if not has_batches:
         return judgement
     is_table = rows_mF is not None
-    batches = find_batches(centred_SmC.mean(0), labels_m, judgement.probability_m, is_known_C, is_table)
+    batches = find_batches(centred_SmC.mean(0), labels_m, judgement.probability_m, is_known_C, is_table=is_table)
     return add_batches(judgement, batches)
 
 
