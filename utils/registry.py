@@ -236,6 +236,7 @@ INFLUENCE: dict[str, Any] = {  # a Method or a function (attribution/method.py);
 RANDOM_SCORES = "random_scores"
 EXACT_METHOD = "cascade"  # the default
 DEEP_METHOD = "kfac"  # it takes the place of the default where that is unreliable or impossible
+FORMULAS = "decentralized.training.scoring.formulas"  # the module that chooses those of DICE and Delete
 DIFFICULTIES = ("el2n", "forgetting")
 BASELINES = (*DIFFICULTIES, RANDOM_SCORES)  # they predict no retraining, so --methods leaves them out
 PRUNINGS = ChainMap({"noprune": None}, INFLUENCE)  # what --pruning_algorithm takes, later entries too

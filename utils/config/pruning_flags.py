@@ -34,6 +34,7 @@ from decentralized.utils.registry import (
     AUTO_SELECTION,
     BASELINES,
     DEEP_METHOD,
+    FORMULAS,
     INFLUENCE,
     NETWORKS,
     PRUNINGS,
@@ -67,7 +68,6 @@ SCORING_FLAGS = {  # which also count where --stage 1 only computes scores
 
 # The methods with two formulas, and the flags that only their published one has
 WITH_TWO_FORMULAS = {"dice": ("dice_hops", "dice_rounds"), "delete": ("delete_checkpoints",)}
-FORMULAS = "decentralized.training.scoring.formulas"  # which reads the data, and so lies in a higher layer
 
 METHODS = (*INFLUENCE, "noprune")
 COMPARED = tuple(name for name in INFLUENCE if name not in (*BASELINES, DEEP_METHOD))
