@@ -6,7 +6,7 @@ benchmarks/pack_cifar.py fills FOLDER. Every combination of the options is train
 seeds. "Called" counts the training labels that are called wrong, and has the largest count of a seed.
 Format 16 takes eight models, or three in a large run. Further flags are those of main_pruned.py.
 
-Legend: n training samples, S states, m training and validation samples, C classes.
+Legend: n training samples.
 """
 
 from __future__ import annotations
@@ -24,9 +24,7 @@ from decentralized.benchmarks.harness import POSITIVE, FurtherOptions, Report, b
 from decentralized.benchmarks.image_subsets import list_true_labels
 from decentralized.benchmarks.stored_results import load_result
 from decentralized.benchmarks.tables import Table
-from decentralized.training.labels.checked_run import choose_judging_rounds, prepare_check
-from decentralized.training.labels.label_check import check_labels, judge_together
-from decentralized.training.labels.model_outputs import collect_outputs
+from decentralized.training.labels.label_check import check_labels
 from decentralized.training.labels.sample_record import SampleRecord
 from decentralized.training.scoring.stage1 import open_stage1
 from decentralized.training.storage.added_checks import trust_held_out_labels
@@ -77,18 +75,10 @@ def measure_checks(config: PruningConfig, is_checked: bool) -> Results:
     """Train a run, unless it is finished, and check its labels by the former rule and by two models."""
     stage1 = open_stage1(config)
     true_n = list_true_labels(stage1)
-    job = replace(stage1.job, execution=replace(stage1.job.execution, rules=Rules.before("has_brief_label_check")))
-    former = replace(stage1, job=trust_held_out_labels(job) if is_checked else job)
-    run = prepare_check(former)
-    outputs_SmC = collect_outputs(run, has_test=False)
-    if is_checked:
-        rounds = choose_judging_rounds(former)
-        states = [rounds.index(done) for done in choose_judging_rounds(stage1)]
-        by_two = judge_together(run, False, outputs_SmC[states])
-    else:
-        by_two = check_labels(stage1, has_test=False)
-    by_former = judge_together(run, False, outputs_SmC)
-    return {str(run.moments): score_check(by_former, true_n), "2": score_check(by_two, true_n)}
+    job = trust_held_out_labels(stage1.job) if is_checked else stage1.job
+    former_job = replace(job, execution=replace(job.execution, rules=Rules.before("has_brief_label_check")))
+    checks = [check_labels(replace(stage1, job=one), has_test=False) for one in (former_job, job)]
+    return {str(check.run.moments): score_check(check, true_n) for check in checks}
 
 
 def score_check(check: SampleRecord, true_n: np.ndarray) -> list[float]:

@@ -99,16 +99,14 @@ def has_brief_check(run: FinishedRun | Stage1) -> bool:
     """Return whether two models and one fit judge the labels. After a short training on photographs, eight would cost
     half as much as that training, and judge no better (docs/measurements/labels-results.md)."""
     job = run.job
-    if not job.execution.rules.has_brief_label_check or job.dataset.checks is not None:
-        return False
     is_frozen = isinstance(job.samples, FeatureSamples)  # the models read stored features, which costs little
     is_short = run.summary["epochs"] <= SHORT_TRAINING and load_protocol(job.config).has_steps
-    return has_photographs(job) and is_short and not is_frozen
+    return job.execution.rules.has_brief_label_check and has_photographs(job) and is_short and not is_frozen
 
 
 def choose_judging_rounds(run: FinishedRun | Stage1) -> list[int]:
-    """Return the rounds whose models judge the labels: two in a brief check, three in another short and large run, and
-    otherwise eight. A correction by checked labels needs all eight for their estimate of memorization."""
+    """Return the rounds whose models judge the labels: two in a brief check, three in another short and large run
+    without checked labels, and otherwise eight."""
     job = run.job
     if has_brief_check(run):
         last = run.summary["rounds"]

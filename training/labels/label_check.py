@@ -50,7 +50,7 @@ def judge_labels(run: CheckedRun, has_test: bool = True) -> SampleRecord:
     are no labels, or too few."""
     job = run.job
     check_task(job.dataset.task)
-    if run.is_brief:
+    if run.is_brief and not can_refit(job):
         return judge_briefly(run, has_test)
     is_small_owner = run.owner is not None and job.dataset.checks is None  # which needs all its held-out samples
     if has_test and job.execution.rules.has_one_label_check and not is_small_owner:
@@ -58,12 +58,15 @@ def judge_labels(run: CheckedRun, has_test: bool = True) -> SampleRecord:
     return judge_together(run, has_test)
 
 
-def judge_briefly(run: CheckedRun, has_test: bool) -> SampleRecord:
-    """Judge the labels by one fit to the training and validation samples (one_fit.py)."""
+def judge_briefly(run: CheckedRun, has_test: bool, outputs_SmC: np.ndarray | None = None) -> SampleRecord:
+    """Judge the labels by one fit to the training and validation samples (one_fit.py). Checked labels teach it nothing.
+    ``outputs_SmC``: of these samples and perhaps further ones, if they are known."""
     learned = list_samples(run, has_test=False)
-    check_count(learned)
     whole = list_samples(run, has_test)
-    outputs_SmC = model_outputs.collect_outputs(run, has_test)
+    if outputs_SmC is None:
+        check_count(learned)
+        outputs_SmC = model_outputs.collect_outputs(run, has_test)
+    outputs_SmC = outputs_SmC[:, : len(whole.ids_m)]
     of_learned, of_whole = judge_by_one_fit(outputs_SmC, whole.labels_m, find_trained(learned), list_groups(learned))
     learned = apply_exceptions(learned, of_learned, Rule.NOISE_RATES, outputs_SmC)
     if not has_test:
@@ -87,7 +90,8 @@ def judge_in_two_fits(run: CheckedRun) -> tuple[SampleRecord, SampleRecord]:
 def add_test_verdicts(learned: SampleRecord, outputs_SmC: np.ndarray | None = None) -> SampleRecord:
     """Return a check of the training and validation labels, with rows for the test labels."""
     run = learned.run
-    return join_test_rows(learned, judge_briefly(run, True) if run.is_brief else judge_together(run, True, outputs_SmC))
+    judge = judge_briefly if run.is_brief and not can_refit(run.job) else judge_together
+    return join_test_rows(learned, judge(run, True, outputs_SmC))
 
 
 def join_test_rows(learned: SampleRecord, whole: SampleRecord) -> SampleRecord:
@@ -119,6 +123,8 @@ def judge_together(
         return judge_by_outputs(record, rule, outputs_SmC)
 
     def judge_unchecked() -> Judgement:
+        if run.is_brief:
+            return judge_briefly(run, False, outputs_SmC).judgement
         return judge_by_outputs(list_samples(run, has_test=False), Rule.NOISE_RATES, outputs_SmC).judgement
 
     needs_evidence = rule == Rule.ESTIMATED_MISTAKES and job.execution.rules.has_guarded_correction

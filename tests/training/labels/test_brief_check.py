@@ -17,6 +17,7 @@ from decentralized.training.labels.calibration import Calibration, ColumnCalibra
 from decentralized.training.labels.checked_run import choose_judging_rounds, prepare_check
 from decentralized.training.labels.label_noise import judge_classes
 from decentralized.training.labels.one_fit import judge_by_one_fit
+from decentralized.training.labels.sample_record import Rule
 from decentralized.training.scoring.stage1 import open_finished_run
 from decentralized.training.storage.kept_models import choose_rounds
 from decentralized.utils.config.parser import parse
@@ -98,10 +99,20 @@ def test_two_kept_models_judge_photographs(photos, tmp_path):
 
 @pytest.mark.slow
 @pytest.mark.filterwarnings("ignore:.*keeps random weights")
-@pytest.mark.parametrize("flags", ["--rules 16", "--image_size 8", "--checked_labels val", "--trainable head"])
+@pytest.mark.parametrize("flags", ["--rules 16", "--image_size 8", "--trainable head"])
 def test_other_runs_keep_their_check(photos, tmp_path, flags):
     run = open_run(tmp_path, *photos, *flags.split())
     assert not prepare_check(run).is_brief and choose_judging_rounds(run) == choose_rounds(run.summary["rounds"])
+
+
+@pytest.mark.slow
+def test_two_models_also_serve_a_correction_by_checked_labels(photos, tmp_path, monkeypatch):
+    monkeypatch.setattr(label_check, "judge_classes", None)
+    run = open_run(tmp_path, *photos, "--checked_labels", "val")
+    learned = label_check.check_labels(run, has_test=False)
+    for check in label_check.check_labels(run), label_check.add_test_verdicts(learned):
+        assert check.run.moments == 2 and check.is_wrong_n.sum() == check.judgement.is_wrong_m.sum() == 18
+        assert Rule.NOISE_RATES not in check.judgement.rule_m
 
 
 @pytest.mark.slow
