@@ -552,6 +552,8 @@ class PruningConfig(
                 "--wrong_labels uses no scores: ask for --pruning_algorithm, --audit, --smoothness, --sweep, --edges "
                 "or --explain in a command of its own."
             )
+        if self.stage1_dir == "":
+            raise UsageError("--stage1_dir is empty: name a run, such as results/NAME.")
         self._check_selection()
         for method in WITH_TWO_FORMULAS if self.score_formula == "centred" else ():
             if options := self._list_published_options(method):

@@ -7,7 +7,7 @@ import typing
 from functools import cache
 
 import pytest
-from hypothesis import HealthCheck, given, settings, strategies as st
+from hypothesis import HealthCheck, example, given, settings, strategies as st
 
 from decentralized import main, main_pruned
 from decentralized.utils.config.parser import make_parser
@@ -94,6 +94,7 @@ def check_command_line(program, lines, capsys) -> None:
 @pytest.mark.slow
 @settings(max_examples=600, deadline=None, suppress_health_check=list(HealthCheck))
 @given(**COMMAND_LINES)
+@example(program=main, lines=[["--stage1_dir", ""]])
 def test_random_command_lines(checks_only, capsys, program, lines):
     check_command_line(program, lines, capsys)
 
