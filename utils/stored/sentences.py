@@ -409,8 +409,8 @@ def _describe_missing_evidence(record: Mapping[str, Any]) -> list[str]:
 
 def _has_same_samples(record: Mapping[str, Any]) -> bool:
     """Return whether a pruning has kept all samples."""
-    samples = (record.get("saved") or {}).get("samples")
-    return bool(samples) and samples[0] == samples[1] and record["algorithm"] != "relabel"
+    before, after = (record.get("saved") or {}).get("samples") or (0, 0)  # the oldest records lack them
+    return 0 < before == after and record["algorithm"] != "relabel"
 
 
 def _list_caveats(record: Mapping[str, Any]) -> list[str]:
