@@ -52,6 +52,7 @@ class Options(FurtherOptions):
 @benchmark(Options, __doc__)
 def main(options: Options) -> Report:
     """Run what is missing, and print a row for each setting and check."""
+    options.parse_further(PruningConfig, *FLAGS.split())  # refuses bad flags before any image is written
     results_dir = Path(options.results_dir)
     yield Table(["network", "epochs", "alpha", "labels", "models", "F1", "precision", "AUROC", "called", "left wrong"])
     for model, epochs, alpha, labels in product(options.models, options.lengths, options.alphas, options.labels):

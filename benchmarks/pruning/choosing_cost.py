@@ -36,6 +36,7 @@ class Options(FurtherOptions):
 @benchmark(Options, __doc__)
 def main(options: Options) -> Report:
     """Print a row for each network and source of the images."""
+    options.parse_further(PruningConfig, *FLAGS.split())  # refuses bad flags before any image is written
     yield Table(["network", "images", "seconds of an epoch", "seconds of choosing", "choosing in epochs"])
     for source in options.sources:
         flags = [*list_source_flags(options, source), *FLAGS.split(), "--results_dir", str(options.folder)]
