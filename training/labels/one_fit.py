@@ -31,7 +31,7 @@ from decentralized.training.labels.memorization import remove_memorization
 from decentralized.training.labels.misfiled_batches import find_batches
 
 # Without their memorization, clean photographs lean towards similar classes, such as cats and dogs. Rates of pairs
-# then gain up to 0.005 for each sample. With labels that confuse three pairs, they gain 0.02.
+# then gain up to 0.005 for each sample. Labels that confuse three pairs can reach 0.02.
 EVIDENCE_IF_CLEAN = 0.01  # of log likelihood
 CLEAN_RATE = 0.005  # of wrong labels under one rate for all pairs, below which labels look clean
 

@@ -95,7 +95,7 @@ def _uses(c: Any, method: str) -> bool:
 
 
 def _asks_for_published(c: Any, method: str) -> bool:
-    """Whether the flags alone give a method its published formula."""
+    """Return whether the flags alone give a method its published formula."""
     is_published = c.score_formula == "published" if c.score_formula else c.implies_published_formula(method)
     return _uses(c, method) and (is_published or c.explains_by == method)
 
