@@ -19,6 +19,7 @@ PACKAGES = advise_extra("pretrained")
 CONFIG, WEIGHTS = "config.json", "model.safetensors"  # the files of a network
 MODULES, SENTENCE_SETTINGS = "modules.json", "sentence_bert_config.json"  # the files of a sentence encoder
 OFFLINE = "HF_HUB_OFFLINE"  # the variable, and the constant into which huggingface_hub reads it when it is imported
+GATED = "the repository is gated: accept its terms on huggingface.co, and run 'hf auth login'"
 
 
 class HubError(UsageError):
@@ -85,8 +86,15 @@ def ask_hub(name: str, load: Callable[[], Any]) -> Any:
                 f"cannot load hf:{name}{where}: it is not on this machine, and nothing is downloaded offline; first "
                 f"run 'hf download {name}'."
             ) from error
+        if is_gated(error):
+            raise HubError(f"cannot load hf:{name}: {GATED}.") from error
         kind = "" if isinstance(error, OSError | ValueError) else f"{type(error).__name__}: "
         raise HubError(f"cannot load hf:{name}{where}: {kind}{in_short(error).rstrip('. ')}.") from error
+
+
+def is_gated(error: BaseException | None) -> bool:
+    """Return whether an error, or one of its causes, says that a repository asks for a login."""
+    return error is not None and (type(error).__name__ == "GatedRepoError" or is_gated(error.__cause__))
 
 
 def find_file(name: str, file: str, is_needed: bool = False) -> Path | None:

@@ -6,6 +6,7 @@ Legend: T tokens of a text.
 from __future__ import annotations
 
 import hashlib
+import os
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from functools import cached_property
@@ -94,7 +95,7 @@ def rules_of(asked: str, rules: int = FORMAT) -> str:
     if asked in (BYTES, LEARNED):
         return asked
     if asked.startswith("hf:"):
-        name = asked.removeprefix("hf:")
+        name = os.path.expanduser(asked.removeprefix("hf:"))
         keeps_case = not Rules(rules).has_published_use
         return read_tokenizer(name, keeps_case=keeps_case, asks_base=Rules(rules).has_all_published_settings)
     if not Path(asked).is_file():

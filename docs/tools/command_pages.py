@@ -13,6 +13,7 @@ from decentralized.utils.config.defaults import OF_DATA, OF_NETWORKS, QUICK_NETW
 from decentralized.utils.config.fields import GROUPS
 from decentralized.utils.config.network_defaults import FROM_RANDOM_WEIGHTS
 from decentralized.utils.config.pruning_flags import EXCLUDING, PruningConfig
+from decentralized.utils.hub import stay_offline
 from docs.tools import ROOT
 from docs.tools.command_flags import Command, Flag, find_command, find_subcommands, read_flags, read_train_flags
 from docs.tools.markdown_text import (
@@ -291,7 +292,8 @@ def format_dependent_defaults() -> str:
     cases += [{"model": "resnet18", "pretrained": True}, {"model": "hf:NAME", "trainable": "all"}]
     cases += [{"trainable": "lora"}, {"partition": "natural"}, {"protocol": "ridge"}]
     cases += [{"recipe": name} for name in RECIPES]
-    rows = [[format_settings(given), format_settings(Config.choose_defaults(given))] for given in cases]
+    with stay_offline():  # hf:NAME is no network
+        rows = [[format_settings(given), format_settings(Config.choose_defaults(given))] for given in cases]
     return format_table(["with", "the defaults are"], rows)
 
 

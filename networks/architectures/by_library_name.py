@@ -20,7 +20,7 @@ from decentralized.networks.architectures.hub_weights import digest_published
 from decentralized.networks.architectures.hub_wrappers import Processor
 from decentralized.networks.architectures.timm_heads import attach_head, has_unusual_head, list_head_names
 from decentralized.utils.errors import UsageError, unknown_name
-from decentralized.utils.hub import WEIGHTS
+from decentralized.utils.hub import GATED, WEIGHTS, is_gated
 from decentralized.utils.stored.formats import FORMAT, Rules
 
 POSITIONS = re.compile("pos_embed|rel_pos|relative_position|attention_biases")  # in the names of timm's tensors
@@ -109,6 +109,8 @@ def of_timm(name: str) -> Build:
         try:
             model: Any = _built(f"timm:{name}", shape, create)
         except OSError as error:
+            if is_gated(error):
+                raise UsageError(f"cannot download the weights of timm:{name}: {GATED}.") from error
             reason = str(error).partition("\n")[0]
             raise UsageError(
                 f"cannot download the weights of timm:{name} ({reason.rstrip('.')}): use --no-pretrained."

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import copy
+import os
 import re
 import warnings
 from collections.abc import Mapping
@@ -64,6 +65,7 @@ class Source:
     @classmethod
     def open(cls, name: str) -> Source:
         """Read the configuration. Raises UsageError with the reason why there is none."""
+        name = os.path.expanduser(name)  # a shell does not do that after 'hf:'
         transformers = import_library("transformers", f"--model hf:{name}")
         transformers.utils.logging.set_verbosity_error()  # about the new last layer
         transformers.utils.logging.disable_progress_bar()

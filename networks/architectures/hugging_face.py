@@ -21,6 +21,7 @@ from typing import Any
 import torch
 from torch import Tensor, nn
 
+from decentralized.networks.architectures.hub_encoders import PooledImageClassifier, is_dual_encoder, needs_own_head
 from decentralized.networks.architectures.hub_settings import (
     check_length,
     check_tokens as check_tokens,
@@ -50,15 +51,17 @@ from decentralized.networks.architectures.hub_wrappers import (
 from decentralized.networks.architectures.legacy import list_former_builders
 from decentralized.networks.architectures.states import load_state
 from decentralized.utils.errors import UsageError, in_short
-from decentralized.utils.hub import MODULES, ask_hub, import_library
+from decentralized.utils.hub import MODULES, ask_hub, import_library, read_settings
 from decentralized.utils.stored.formats import FORMAT, Rules
 
 DECODERS = ("LMHeadModel", "ForCausalLM")  # how the names of language models end
+PROCESSOR = "preprocessor_config.json"
 TEXT_SETTINGS = ("vocabulary", "before", "after")
 # Of each wrapper: the class of transformers that makes its network, and the further arguments that a description keeps.
 WRAPPERS: dict[type[nn.Module], tuple[str, tuple[str, ...]]] = {
     ImageClassifier: ("AutoModelForImageClassification", ("size", "pixels")),
     ProcessedImageClassifier: ("AutoModelForImageClassification", ()),
+    PooledImageClassifier: ("AutoModel", ()),
     TextClassifier: ("AutoModelForSequenceClassification", TEXT_SETTINGS),
     DecoderClassifier: ("AutoModelForSequenceClassification", TEXT_SETTINGS),
     PooledClassifier: ("AutoModel", (*TEXT_SETTINGS, "pooling", "steps")),
@@ -70,7 +73,7 @@ WRAPPERS: dict[type[nn.Module], tuple[str, tuple[str, ...]]] = {
 def load_network(name: str) -> Callable[..., nn.Module]:
     """Return the function that makes a network of the hub, or of a folder."""
     source = Source.open(name)
-    config = source.config
+    name, config = source.name, source.config
 
     def build(
         num_outputs: int, shape: tuple[int, ...], vocabulary: int = 0, pretrained: bool = False, rules: int = FORMAT
@@ -95,7 +98,10 @@ def load_network(name: str) -> Callable[..., nn.Module]:
         build.takes = "texts"  # type: ignore[attr-defined]
     if todays_kind == "language":
         build.learns = "language"  # type: ignore[attr-defined]
+    is_of_timm = config.model_type == "timm_wrapper"
+    build.family = config.architecture if is_of_timm else config.model_type  # type: ignore[attr-defined]
     build.find_kind = partial(find_kind, source)  # type: ignore[attr-defined]
+    build.digest_encoder = partial(digest_encoder, source)  # type: ignore[attr-defined]
     build.find_text_length = partial(find_text_length, source)  # type: ignore[attr-defined]
     return build
 
@@ -104,6 +110,8 @@ def find_kind(source: Source, rules: int) -> str:
     """Return what a network is for: 'images', 'texts' with labels, or 'language'."""
     config = source.config
     if hasattr(config, "image_size") or hasattr(config, "num_channels") or config.model_type == "timm_wrapper":
+        return "images"
+    if is_dual_encoder(config):
         return "images"
     if not source.architecture.endswith(DECODERS):
         return "texts"
@@ -157,13 +165,42 @@ def build_image_classifier(source: Source, num_outputs: int, shape: tuple[int, .
     """Return an image classifier behind its processor."""
     if shape[0] not in (1, 3):
         raise UsageError(f"hf:{source.name} takes images with 1 or 3 channels, not {shape[0]}.")
-    owner, reader = source.find_owner("preprocessor_config.json"), importlib.import_module("transformers")
+    owner, reader = source.find_owner(PROCESSOR), importlib.import_module("transformers")
     processor = ask_hub(owner, lambda: reader.AutoImageProcessor.from_pretrained(owner, trust_remote_code=False))
-    network = source.create_network(get_maker(ProcessedImageClassifier), is_pretrained)
+    wrapper = choose_image_wrapper(source)
+    network = create_image_network(source, wrapper, is_pretrained)
     steps = ask_hub(owner, partial(read_processor, processor, shape, source.rules))
-    followed = ask_hub(owner, partial(follow_processor, owner, processor, steps, shape))
-    model = ProcessedImageClassifier(network, **dataclasses.asdict(followed))
-    return fit_head(model, source, num_outputs)
+    settings = dataclasses.asdict(ask_hub(owner, partial(follow_processor, owner, processor, steps, shape)))
+    if wrapper is ProcessedImageClassifier:
+        return fit_head(ProcessedImageClassifier(network, **settings), source, num_outputs)
+    try:
+        model: Any = PooledImageClassifier(network, num_outputs, **settings)
+    except (RuntimeError, TypeError, ValueError) as error:
+        raise UsageError(
+            f"hf:{source.name} cannot classify images ({in_short(error)}): use its version in timm, as timm:NAME."
+        ) from error
+    model.has_new_head = is_pretrained
+    return model
+
+
+def choose_image_wrapper(source: Source) -> type[nn.Module]:
+    """Return the module that makes a classifier of an image network."""
+    return PooledImageClassifier if needs_own_head(source.config, source.architecture) else ProcessedImageClassifier
+
+
+def create_image_network(source: Source, wrapper: type[nn.Module], is_pretrained: bool) -> Any:
+    """Return the network of transformers within a wrapper. Of CLIP and its kin, that is the half for images."""
+    if wrapper is PooledImageClassifier and is_dual_encoder(source.config):
+        source.config = source.config.vision_config
+    return source.create_network(get_maker(wrapper), is_pretrained)
+
+
+def digest_encoder(source: Source) -> str:
+    """Return the digest of the weights and settings of an image network, which is loaded but not run."""
+    own = dataclasses.replace(source, loaded={}, missing=set())
+    with torch.random.fork_rng(devices=[]):
+        create_image_network(own, choose_image_wrapper(own), is_pretrained=True)
+    return str(own.identify(read_settings(own.find_owner(PROCESSOR), PROCESSOR))["digest"])
 
 
 def build_text_classifier(
@@ -323,7 +360,9 @@ def rebuild_network(description: Mapping[str, Any], num_outputs: int, input_shap
                 parameter.detach().zero_()
             if wrapper is ImageClassifier:
                 settings = {"size": tuple(settings["size"]), "pixels": tuple(map(tuple, settings["pixels"]))}
-            model: Any = wrapper(network, **settings, **{"num_outputs": num_outputs} if "pooling" in settings else {})
+            if wrapper in (PooledClassifier, PooledImageClassifier):
+                settings["num_outputs"] = num_outputs
+            model: Any = wrapper(network, **settings)
             if not isinstance(model, LanguageModel):
                 model.has_new_head = False
             return finish_network(model, input_shape)

@@ -1,6 +1,8 @@
 """The cache of frozen features: what it notices, its limit, its command, and several processes."""
 
 import os
+import sys
+from pathlib import Path
 
 import pytest
 import torch
@@ -60,6 +62,19 @@ def test_settings_of_layers_have_their_own_file_and_seeds_share_one():
     assert len(list_features()) == 1
     compute(slope=0.0100001)
     assert len(list_features()) == 2
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="it reads the list of mapped files")
+def test_a_file_is_not_mapped_while_it_is_extended(monkeypatch):
+    compute()
+    [file] = list_features()
+    is_mapped = []
+    monkeypatch.setattr(
+        "decentralized.training.core.frozen_features.write_features",
+        lambda *_: is_mapped.append(file.path.name in Path("/proc/self/maps").read_text()),
+    )
+    compute(seed=1)
+    assert is_mapped == [False]  # Windows cannot replace a mapped file
 
 
 def test_the_least_recently_used_features_go_first(monkeypatch):

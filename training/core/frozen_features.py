@@ -180,7 +180,13 @@ def cut_network(model: nn.Module, samples: Samples) -> FrozenNetwork:
         parent, _, leaf = place.rpartition(".")
         setattr(whole.get_submodule(parent), leaf, nn.Identity())
     frozen = FrozenNetwork(whole if place else nn.Identity(), place, samples, torch.zeros(0), torch.ones(0))
-    features_2F = frozen.body(inputs_2)
+    try:
+        features_2F = frozen.body(inputs_2)
+    except RuntimeError as error:  # it adds the features to the outputs of another head
+        raise UsageError(
+            "a network with several heads, such as a distilled DeiT, cannot be frozen: use its version in timm, as "
+            "timm:NAME."
+        ) from error
     with torch.no_grad():
         is_end = features_2F.shape == (2, last.in_features) and torch.allclose(last(features_2F), outputs_2C, atol=1e-4)
     if not is_end:
@@ -215,6 +221,7 @@ def collect_features(
     missing = {name: ids[features[name][ids, 0].isnan()] for name, ids in wanted.items()}
     if not sum(map(len, missing.values())):
         return features
+    features = {name: tensor.clone() for name, tensor in features.items()}  # Windows cannot replace a mapped file
     written = time.monotonic()
     try:
         with bar(sum(map(len, missing.values())), "features", "sample", quiet or not is_kept) as ticks:

@@ -6,6 +6,7 @@ Legend: n training and validation samples by id, m judged samples, s all samples
 from __future__ import annotations
 
 import contextlib
+import copy
 import dataclasses
 import re
 import statistics
@@ -28,6 +29,7 @@ from decentralized.training.core.prepared_job import Job
 from decentralized.utils.args import Config
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.machine import cores
+from decentralized.utils.process.progress import say_once
 from decentralized.utils.registry import NETWORKS, load
 from decentralized.utils.stored.formats import FORMAT
 
@@ -49,6 +51,9 @@ def compute_features(job: Job, name: str) -> Tensor:
     images = read_full_images(config, data)
     network = open_network(name, images)
     network.device = job.initial_ND.device
+    if not config.quiet:
+        _, _, height, width = network.body.processor.crop  # type: ignore[misc, union-attr]
+        say_once(f"the judge sees the images at {width}x{height} pixels")
     tests = dataclasses.replace(network.samples, inputs_n=images.test_inputs_m, targets_n=images.test_targets_m)
 
     n = len(images.targets_n)
@@ -104,24 +109,40 @@ def open_network(name: str, images: Arrays) -> FrozenNetwork:
     load_network = load_timm_network if name.startswith("timm:") else load_hub_network
     try:
         model = load_network(name, tuple(images.inputs_n.shape[1:]))
+        mean_C, std_C = map(torch.tensor, model.processor.pixels)
+        return cut_network(model, Samples(images.inputs_n, images.targets_n, mean_C, std_C))
     except UsageError as error:
         cause = re.sub(r"--model |(: |, or )use --no-pretrained.*", "", str(error))  # that advice is for stage 1
         raise UsageError(f"--check_with: {cause}") from error
-    mean_C, std_C = map(torch.tensor, model.processor.pixels)
-    return cut_network(model, Samples(images.inputs_n, images.targets_n, mean_C, std_C))
+
+
+def digest_network(name: str) -> str:
+    """Return the digest of a pretrained network's weights and settings. Raise UsageError if it cannot be loaded."""
+    if name.startswith("timm:"):
+        model: Any = load_timm_network(name, (3, LARGEST_SIDE, LARGEST_SIDE))
+        return str(model.published["digest"])
+    return str(open_hub_network(name).digest_encoder())
+
+
+def open_hub_network(name: str) -> Any:
+    """Return the function that builds a network of transformers. Refuse one that is not for images."""
+    build = load(NETWORKS, name, "model")
+    if build.find_kind(FORMAT) != "images":
+        raise UsageError(f"{name} is not a network for images: choose one, such as hf:facebook/dinov2-small.")
+    return build
 
 
 def load_hub_network(name: str, shape: tuple[int, ...]) -> Any:
     """Return a network of transformers. It keeps its own size if it refuses a smaller one."""
-    if load(NETWORKS, name, "model").find_kind(FORMAT) != "images":
-        raise UsageError(f"{name} is not a network for images: choose one, such as hf:facebook/dinov2-small.")
+    open_hub_network(name)
     model: Any = load_model(name, 2, shape, pretrained=True, seed=0).eval()
     own_side = max(model.processor.crop[2:])
     patch = getattr(model.network.config, "patch_size", None)
     side = choose_side(shape, own_side, patch if isinstance(patch, int) else STRIDE)
     processor = dataclasses.replace(model.processor, size=(side, side), crop=(0, 0, side, side))
     with contextlib.suppress(ValueError, RuntimeError, AssertionError), torch.no_grad():
-        model.network(pixel_values=processor.prepare_images(torch.zeros(1, *shape)))
+        trial = copy.deepcopy(model.network)  # a Swin shrinks its windows for good
+        trial(pixel_values=processor.prepare_images(torch.zeros(1, *shape)))
         model.processor = processor
     return model
 
@@ -141,3 +162,9 @@ def choose_side(shape: tuple[int, ...], own_side: int, stride: int) -> int:
     """Return the side at which a network sees images of this shape: a multiple of its stride."""
     side = min(max(SMALLEST_SIDE, *shape[1:]), LARGEST_SIDE)
     return min(own_side, stride * round(side / stride))
+
+
+def choose_training_side(name: str) -> int | None:
+    """Return the ``--image_size`` at which to train a judge's network; None if its own size suits. timm ties DINO's
+    weights to 518 pixels, which would cost five times as much."""
+    return LARGEST_SIDE if name.startswith("timm:") and "dino" in name else None

@@ -10,6 +10,8 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
+from decentralized.utils.errors import UsageError
+from decentralized.utils.process.command import compute_once
 from decentralized.utils.registry import NETWORKS, PRETRAINED, RECOGNITION, get_reader_name, load
 from decentralized.utils.stored.formats import FORMAT, Rules
 
@@ -58,10 +60,20 @@ def is_hub_fine_tuning(flags: Mapping[str, Any]) -> bool:
     """Return whether these flags train a whole image network of the hub from its weights, at a small rate."""
     if not Rules(flags.get("rules") or FORMAT).has_hub_fine_tuning or not str(flags.get("model")).startswith("hf:"):
         return False
-    if BATCH_NORM_FAMILIES.search(Path(flags["model"]).name):
-        return False
     has_texts = get_reader_name(flags.get("dataset_name")) == "text"
-    return flags.get("trainable") == "all" and flags.get("pretrained", True) and not has_texts
+    if flags.get("trainable") != "all" or not flags.get("pretrained", True) or has_texts:
+        return False
+    return not BATCH_NORM_FAMILIES.search(read_hub_family(flags["model"], Rules(flags.get("rules") or FORMAT)))
+
+
+def read_hub_family(model: str, rules: Rules) -> str:
+    """Return the family in the configuration of a hub's network. Up to format 16, its name stands for that."""
+    if not rules.has_family_by_content:
+        return Path(model).name
+    try:
+        return compute_once("family of the network", model, lambda: load(NETWORKS, model, "model").family)
+    except UsageError:  # said where the network is built
+        return ""
 
 
 def choose_fine_tuning(flags: Mapping[str, Any]) -> dict[str, Any]:

@@ -371,6 +371,13 @@ class Rules(int):
     has_distinct_controls = Since(17)
     # --wrong_labels continues for the given --stage2_epochs even if no label is wrong; before, it trained nothing
     has_epochs_without_corrections = Since(17)
+    # the configuration of a hub's network decides how it is fine-tuned; before, its name did
+    has_family_by_content = Since(17)
+    # a ridge regression judges a label without similar images, or without its --group_column; before, they vouched
+    has_related_groups = Since(17)
+    # the label check learns nothing from checked samples that were picked, and weighs none that were drawn by their
+    # cheap labels; before, it took both for a draw by their true classes
+    has_random_checks_only = Since(17)
 
 
 def record_rules(rules: int) -> dict[str, int]:

@@ -39,9 +39,15 @@ def test_a_frozen_transformer_of_timm_follows_the_image_size():
     assert load_model(config.model, 2, (3, 56, 56), sizes=sizes_of(config, 0)).patch_embed.num_patches == 16
 
 
-def test_a_resnet_of_the_hub_keeps_the_usual_rate():
-    hub = Config.choose_defaults({"model": "hf:microsoft/resnet-50", "trainable": "all"})
-    assert hub.get("lr", Config.lr) == Config.lr
+@pytest.mark.slow
+@pytest.mark.parametrize("family, folder, rules, is_gentle", [
+    ("resnet", "best", 17, False), ("dinov2", "after_resnet", 17, True), ("resnet", "best", 16, True),
+])  # fmt: skip
+def test_the_configuration_decides_on_the_rate_and_not_the_folder(family, folder, rules, is_gentle, tmp_path):
+    publish(tmp_path / folder, family)
+    defaults = Config.choose_defaults({"model": f"hf:{tmp_path / folder}", "trainable": "all", "rules": rules})
+    assert defaults.get("lr", Config.lr) == (HUB_SGD["lr"] if is_gentle else Config.lr)
+
 
 def publish_family(folder, kind, **options):
     publish(folder, "dinov2")  # for its processor
