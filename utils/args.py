@@ -24,6 +24,7 @@ from decentralized.utils.config.conditions import EXCHANGED, SEVERAL, STEPS, onl
 from decentralized.utils.config.defaults import find_defaults, may_weigh_owners
 from decentralized.utils.config.fields import (
     BELOW_ONE,
+    CONCENTRATION,
     FRACTION,
     LEARNING,
     NOT_NEGATIVE,
@@ -144,7 +145,7 @@ class ShardFlags:
 
     alpha: float = flag(
         0.8, help="concentration of the Dirichlet distribution of the partition. The smaller it is, the more the "
-        "workers' classes differ", check=POSITIVE, marks="named", common=True, when=data_flags.SKEWED,
+        "workers' classes differ", check=CONCENTRATION, marks="named", common=True, when=data_flags.SKEWED,
     )
     concentration: float = flag(
         0.5, help="what --partition preference uses in the place of --alpha. Giving --alpha sets it", check=POSITIVE,

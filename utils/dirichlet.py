@@ -140,7 +140,8 @@ def _advise_flags(
         if is_enough(num_workers, larger):
             ways.append(f"--alpha {larger:g}")
             break
-    return spell_flags(f"use {' or '.join(ways)}") if ways else "lower --num_workers"
+    ways.append("--partition dirichlet_equal, whose shards have equal sizes")
+    return spell_flags(f"use {' or '.join(ways)}")
 
 
 def checked(labels_n: np.ndarray, num_workers: int) -> np.ndarray:

@@ -28,6 +28,10 @@ from decentralized.data.tasks.classification import Classification
 from decentralized.former_names import forward_names
 from decentralized.utils.errors import UsageError
 
+NO_CERTIFICATES = (  # the Python of python.org has none on macOS
+    "Python may lack root certificates: run 'pip install certifi', and set SSL_CERT_FILE to the path that "
+    "'python -m certifi' prints"
+)
 ARCHIVES = {"cifar10": "cifar-10-python.tar.gz", "cifar100": "cifar-100-python.tar.gz"}
 
 
@@ -168,9 +172,8 @@ def explain_file_errors(
         if not bad:
             raise UsageError(f"{name}: cannot read the files in {folder}: {cause}") from error
         if download:
-            raise UsageError(
-                f"could not download {name}: {cause}; check the network, or put {bad} into {folder}"
-            ) from error
+            remedy = NO_CERTIFICATES if "CERTIFICATE_VERIFY_FAILED" in cause else "check the network"
+            raise UsageError(f"could not download {name}: {cause}; {remedy}, or put {bad} into {folder}") from error
         if name in ARCHIVES and not folder.exists() and (archive := folder.parent / ARCHIVES[name]).is_file():
             raise UsageError(f"{name}: {archive} is still packed: unpack it, or add --download") from error
         raise UsageError(

@@ -103,7 +103,7 @@ def test_what_the_message_advises_works(min_shard):
     with pytest.raises(UsageError) as error:
         dirichlet_partition(BALANCED, 20, seed=3, **arguments)
     advised = re.findall(r"--(alpha|min_shard) ([\d.]+)\b", str(error.value).partition(": use ")[2])
-    assert "alpha" in dict(advised)
+    assert "alpha" in dict(advised) and "--partition dirichlet_equal" in str(error.value)
     for name, value in advised:
         changed = arguments | {name: type(arguments[name])(value)}
         assert min(map(len, dirichlet_partition(BALANCED, 20, seed=3, **changed))) >= changed["min_shard"] > 0

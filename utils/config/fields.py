@@ -32,6 +32,7 @@ OPTION = "NAME=VALUE"  # the metavar of flags whose words add up when they are r
 
 POSITIVE: Check = (lambda v: v > 0, "must be greater than 0")
 LEARNING: Check = (POSITIVE[0], f"{POSITIVE[1]}. To score a trained network, use dl.influence(model, train, queries)")
+CONCENTRATION: Check = (POSITIVE[0], f"{POSITIVE[1]}. For one class each, use --partition shards --shards_per_worker 1")
 NOT_NEGATIVE: Check = (lambda v: v >= 0, "must be 0 or greater")
 FRACTION: Check = (lambda v: 0 < v < 1, "must be between 0 and 1, both excluded")
 NOT_ABOVE_ONE: Check = (lambda v: 0 <= v <= 1, "must be at least 0 and at most 1")

@@ -2,7 +2,9 @@
 
 import hashlib
 import random
+import ssl
 import sys
+from urllib.error import URLError
 
 import pandas as pd
 import pytest
@@ -164,3 +166,13 @@ def test_the_folder_of_another_split_is_left_out(tmp_path, pattern, other, is_le
 def test_older_runs_keep_training_on_the_folder_extra(tmp_path):
     folder = save_hub_copy(tmp_path / "hub", 10, "{}/0000.parquet", ("train", "test", "extra"))
     assert count_parts(read(folder, "svhn", rules=13)) == (20, 0, 10)
+
+
+def test_missing_certificates_are_not_blamed_on_the_network(monkeypatch, tmp_path):
+    def urlopen(*_, **__):
+        raise URLError(ssl.SSLCertVerificationError(1, "[SSL: CERTIFICATE_VERIFY_FAILED] certificate verify failed"))
+
+    monkeypatch.setattr("urllib.request.urlopen", urlopen)
+    with pytest.raises(UsageError, match="set SSL_CERT_FILE") as refusal:
+        read(tmp_path / "new", "cifar10", download=True)
+    assert "check the network" not in str(refusal.value)
