@@ -31,7 +31,7 @@ from decentralized.utils.registry import (
 )
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.score_files import read_scores, strip_digest
-from decentralized.utils.stored.sentences import CLEANINGS
+from decentralized.utils.stored.sentences import CLEANINGS, spell_formula
 from decentralized.utils.user_code import format_options, is_own, read_source, short
 
 RESERVED = ("noprune", RunFolder.edges_path.stem, *CLEANINGS)  # names of files and folders beside those of methods
@@ -45,8 +45,13 @@ def list_own_options(config: PruningConfig) -> tuple[str, ...]:
 def label_method(config: PruningConfig, method: str) -> str:
     """Return the name of a method in the files and records of a run.
 
-    A user's function may be called like a baseline. Then the first of the two to score the run keeps the plain name."""
+    A user's function may be called like a baseline. Then the first of the two to score the run keeps the plain name.
+    So does the first of two formulas, where an option such as ``--dice_rounds`` switches between them."""
     name = name_with_options(config, method)
+    if formulas.has_two_formulas(name):
+        is_centred = formulas.is_centred(config, name)
+        is_taken = list_stored_formulas(config, name) == {not is_centred}
+        return f"{name}_{spell_formula(is_centred)}" if is_taken else name
     baseline = name.removesuffix("_own")
     if baseline not in BASELINES:
         return name
@@ -58,6 +63,16 @@ def label_method(config: PruningConfig, method: str) -> str:
     if is_built_in == is_taken_by_built_in:
         return baseline
     return f"{baseline}_built_in" if is_built_in else f"{baseline}_own"
+
+
+def list_stored_formulas(config: PruningConfig, method: str) -> set[bool]:
+    """Return whether the scores under a method's plain name are centred. An older version may have stored both."""
+    stored = set()
+    for path in RunFolder(find_pruning_folder(config)).list_scores():
+        if strip_digest(path.stem) == method:
+            with contextlib.suppress(UsageError):  # damaged ones are reported where they are read
+                stored.add(bool(read_scores(path)["settings"].get("options", {}).get("is_centred")))
+    return stored
 
 
 def name_with_options(config: PruningConfig, method: str) -> str:
@@ -83,9 +98,7 @@ def describe_formula(config: PruningConfig, label: str) -> dict[str, bool]:
         return {}
     if formulas.is_centred(config, method):
         return {"is_centred": True}
-    if formulas.is_published_by_length(config):  # older records lack the entry, and must stay equal to resume
-        return {"is_centred": False}
-    return {}
+    return {"is_centred": False} if config.rules_in_force.has_centred_scores and not config.ledger else {}
 
 
 def digest_method(method: str) -> str | None:

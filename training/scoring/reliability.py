@@ -35,7 +35,7 @@ from decentralized.training.core.prepared_job import Job
 from decentralized.training.core.validation_set import advise_more_validation
 from decentralized.training.measuring.guessing import is_guessing
 from decentralized.training.scoring import retrain
-from decentralized.training.scoring.formulas import describe_doubt, name_formula, strip_formula
+from decentralized.training.scoring.formulas import describe_doubt, strip_formula
 from decentralized.training.scoring.method_limits import (
     SMOOTH,
     choose_explainer,
@@ -183,7 +183,7 @@ def read_audited_lds(stage1: Stage1, method: str) -> tuple[float, float] | None:
         judged_by = {name: record[name] for name in ("target", "objective") if name in record}
         if record["run"] != stage1.job.identity["digest"] or judged_by != describe_objective(stage1.config):
             return None
-        found = record["methods"][name_formula(stage1.config, method)]
+        found = record["methods"][stage1.label(method)]
         return relate_to_ceiling(float(found["lds"]), float(found["interval"][0]), record.get("ceiling"))
     except (UsageError, KeyError, TypeError, IndexError, ValueError):  # it is damaged, or of another version
         return None

@@ -127,3 +127,13 @@ def test_an_experiment_has_a_column_for_each_formula(tmp_path, capsys):
     prune(tmp_path, *PRUNED, "--lr", "0.05", "0.3")
     [head] = [line for line in capsys.readouterr().out.splitlines() if line.startswith("setting")]
     assert "published DICE" in head and "centred DICE" in head
+
+
+@pytest.mark.fast_cases(1)
+@pytest.mark.parametrize("rounds, names", [((5, 6), ["dice", "dice_published"]), ((6, 5), ["dice", "dice_centred"])])
+def test_an_option_that_switches_the_formula_gets_its_own_results(tmp_path, capsys, rounds, names):
+    for count in *rounds, rounds[1]:
+        run = prune(tmp_path, *PRUNED, "--lr", "0.3", "--dice_rounds", count, "--resume")
+        assert ("centred DICE" if count == 5 else "published DICE") in capsys.readouterr().out
+    assert sorted(path.stem for path in run.glob("influence/*.zarr")) == names
+    assert sorted(path.name for path in run.glob("stage2*")) == [f"stage2_{name}_0.9_top" for name in names]
