@@ -18,6 +18,7 @@ import pandas as pd
 
 from decentralized.data.core.arrays import ReadOptions
 from decentralized.data.core.file_search import displayable, files_under, is_about, listed
+from decentralized.data.corrections.cleaned_list import refuse_as_data
 from decentralized.data.exports.tools import read_exports
 from decentralized.data.labelling.column_roles import RoleRequest, decide_roles
 from decentralized.data.labelling.folder_layouts import count_endings, labelled_files
@@ -299,6 +300,8 @@ def _kinds_of_table(
         table = read_table(file, beginning=True, rules=rules)
     if any(_names_files(column, stems) for _, column in table.cells.items()):
         return []
+    if is_alone:
+        refuse_as_data(table)
     if is_alone and rules.has_record_files and text_column is None:
         _refuse_list_of_files(table)
     if exported_kind := _find_exported_kind(table, ReadOptions(text_column=text_column, rules=rules), is_alone):

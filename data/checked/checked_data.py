@@ -36,6 +36,7 @@ from decentralized.utils.wording import count_noun
 A = TypeVar("A", bound=Arrays)
 FEW, ADVISED = 100, 200  # checked validation samples
 FEWEST_PICKED = 20  # so many checked labels never all differ from the cheap ones by chance
+NO_CLASS = f"to remove samples instead, write yes in the column {LEAVE_OUT} of a sheet"
 OUTDATED_NOTES = (NoteKind.DRAWN_TEST, NoteKind.VALIDATION_AS_TEST, NoteKind.SHARED_COPIES)
 
 
@@ -61,7 +62,7 @@ def apply_checked_rows(data: A, rows: Sequence[CheckedRow], rules: int = FORMAT)
     refuse_picked_rows([cheap_labels[sources[place]] == names[int(labels_s[place])] for place in judges])
     divided = divide_samples(set_classes(data, names), labels_s, part_s, cheap_labels, Rules(rules))
     new_names = [name for name in divided.task.names if name not in data.task.names]
-    notes = [f"only checked samples have the class {listed(new_names, most=5)}"] if new_names else []
+    notes = [f"only checked samples have the class {listed(new_names, most=5)}; {NO_CLASS}"] if new_names else []
     if left_out:
         notes.append(f"the sheet leaves out {count_noun(len(left_out), 'sample')}")
     return dataclasses.replace(divided, notes=(*divided.notes, *notes))

@@ -102,12 +102,14 @@ class Checks:
     ``place_s`` says where the reader had each training sample and then each test sample; None if nothing has moved.
     ``unused`` has the checked label and the part of each checked row that is no sample.
     ``left_out`` has the sources that a sheet has removed.
+    ``are_picked``: a label check has found that they are no random draw.
     """
 
     cheap_labels: Mapping[str, str | None]
     place_s: Tensor | None = None
     unused: Mapping[str, tuple[str, str]] = field(default_factory=dict)
     left_out: tuple[str, ...] = ()
+    are_picked: bool = False
 
 
 @dataclass(frozen=True, eq=False)

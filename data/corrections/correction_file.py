@@ -1,15 +1,20 @@
-"""Read a file of corrections: the one that the report saves, a label_check.csv, or a table with the same columns."""
+"""Read a file of corrections: the one that the report saves, a label_check.csv, or a table with the same columns.
+
+The cleaned.csv of files or arrays counts too (cleaned_list.py).
+"""
 
 from __future__ import annotations
 
 from dataclasses import dataclass
 from pathlib import Path
 
+from decentralized.data.corrections import cleaned_list
 from decentralized.data.tables.notation import spell_category
 from decentralized.data.tables.table_files import plain_name, read_table, shortened
 from decentralized.utils.errors import UsageError, name_flag
 
 COLUMNS = ("part", "sample", "source", "original", "label", "suggested", "leave_out")  # others are not read
+MARKS = ("is_checked", "is_removed")  # of a cleaned.csv
 YES = ("yes", "y", "x", "1", "true")
 NO = ("", "no", "n", "0", "false")
 
@@ -21,7 +26,8 @@ class BadRow(Exception):
 @dataclass(frozen=True)
 class CorrectionRow:
     """A row as text. ``original``: the label in the data. ``label``: the one that was reviewed, which is another only
-    after an earlier correction."""
+    after an earlier correction. ``is_checked``: in a cleaned.csv, a person has given the label ``suggested``.
+    ``is_removed``: there, the last model lacks the sample."""
 
     line: int
     part: str
@@ -31,6 +37,8 @@ class CorrectionRow:
     label: str = ""
     suggested: str = ""
     leave_out: str = ""
+    is_checked: bool = False
+    is_removed: bool = False
 
     @property
     def is_left_out(self) -> bool:
@@ -43,17 +51,23 @@ class CorrectionRow:
 
 @dataclass(frozen=True)
 class CorrectionFile:
-    """The rows of a file. ``separator``: of its columns; '' in a file that has types of its own."""
+    """The rows of a file. ``separator``: of its columns; '' in a file that has types of its own. ``is_of_check``:
+    a label check has written it, with a row for every sample."""
 
     path: str
     rows: list[CorrectionRow]
     separator: str
+    is_of_check: bool = False
 
 
 def read_corrections(path: str) -> CorrectionFile:
     """Read the file. Raise :class:`UsageError` where it is no table or lacks a column."""
     try:
-        table = read_table(Path(path)).with_names(("label", "suggested"))
+        table = read_table(Path(path))
+        is_cleaned = cleaned_list.is_cleaned_list(table)
+        if not is_cleaned:
+            cleaned_list.refuse_cleaned_table(table)
+        table = table.with_names(("label",) if is_cleaned else ("label", "suggested"))
     except UsageError as error:
         raise UsageError(f"{name_flag('corrections')}: {error}") from error
     names = [plain_name(name).replace(" ", "_") for name in table.cells.columns]
@@ -67,5 +81,9 @@ def read_corrections(path: str) -> CorrectionFile:
     for line, texts in zip(table.line_R.tolist(), table.cells.to_numpy().tolist(), strict=True):
         cells = dict(zip(names, texts, strict=True))
         cells.setdefault("original", cells["label"])
-        rows.append(CorrectionRow(line, **{name: cells.get(name, "") for name in COLUMNS}))
-    return CorrectionFile(path, rows, table.separator)
+        if is_cleaned:
+            cells = cleaned_list.translate_cells(cells)
+        is_checked, is_removed = (is_cleaned and spell_category(cells.get(name, "")) in YES for name in MARKS)
+        words = {name: cells.get(name, "") for name in COLUMNS}
+        rows.append(CorrectionRow(line, **words, is_checked=is_checked, is_removed=is_removed))
+    return CorrectionFile(path, rows, table.separator, is_of_check=is_cleaned or "probability" in names)

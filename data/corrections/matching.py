@@ -6,13 +6,14 @@ Legend: n training and validation samples, m test samples, s = n + m: all of the
 from __future__ import annotations
 
 import warnings
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import cached_property
 
 import numpy as np
 import torch
 
 from decentralized.data.core.arrays import Arrays
+from decentralized.data.corrections.caveats import advise_checked_labels, list_caveats
 from decentralized.data.corrections.correction_file import BadRow, CorrectionFile, CorrectionRow
 from decentralized.data.corrections.label_cells import LabelReader, NameIndex, make_label_reader, spell_loosely
 from decentralized.data.labelling.sample_list import PARTS as FOLDER_PARTS
@@ -43,6 +44,11 @@ class Corrections:
         new_sC = self.new_labels_s.reshape(len(self.sources), -1)
         is_same_sC = (old_sC == new_sC) | (np.isnan(old_sC) & np.isnan(new_sC))
         return ~is_same_sC.all(1) & ~self.is_left_out_s
+
+    @property
+    def changed_tests(self) -> np.ndarray:
+        """Return the numbers of the test samples that get another label."""
+        return np.flatnonzero(self.is_changed_s[self.first_test :])
 
     @property
     def left_out_tests(self) -> np.ndarray:
@@ -97,21 +103,21 @@ def match_corrections(file: CorrectionFile, data: Arrays) -> Corrections:
             faults.append(f"line {row.line}: {fault}")
     if faults:
         count = f" ({len(faults):,} of {len(file.rows):,} rows are refused)" if len(faults) > 1 else ""
-        raise UsageError(f"{name_flag('corrections')} {file.path}, {faults[0]}{count}.")
-    if num_moved:
-        warnings.warn(
-            f"--corrections {file.path}: {num_moved:,} of {len(file.rows):,} samples have entered or left the test set "
-            "since the review, so the two runs are tested on different samples. If the reviewed run is from an older "
-            "version, add --rules with its format (config.json has it). If a table has changed, its lines now name "
-            "other rows: check a new run",
-            stacklevel=2,
-        )
-    return Corrections(samples.sources.names, samples.first_test, old_labels_s, new_labels_s, is_left_out_s)
+        advice = f" {advice}." if (advice := advise_checked_labels(file, data)) else ""
+        raise UsageError(f"{name_flag('corrections')} {file.path}, {faults[0]}{count}.{advice}")
+    corrections = Corrections(samples.sources.names, samples.first_test, old_labels_s, new_labels_s, is_left_out_s)
+    changed_tests = {first_lines[samples.first_test + k] for k in corrections.changed_tests}
+    for caveat in list_caveats(file, data, num_moved, changed_tests):
+        warnings.warn(f"--corrections {file.path}: {caveat}", stacklevel=2)
+    return corrections
 
 
 def select_by_label(row: CorrectionRow, places: list[int], labels_s: np.ndarray, reader: LabelReader) -> list[int]:
     """Return the places whose sample has the old label of the row."""
-    fitting = [place for place in places if reader.has_label(row, labels_s[place])]
+    if row.is_removed and not row.original:  # a cleaned.csv has no label for what a sheet has left out
+        return places
+    old_rows = [row, replace(row, original=row.suggested)] if row.is_checked else [row]  # --checked_labels sets it
+    fitting = [place for place in places if any(reader.has_label(old, labels_s[place]) for old in old_rows)]
     if not fitting:
         label = reader.format_label(labels_s[places[0]])
         raise BadRow(
