@@ -2,20 +2,25 @@
 
 from __future__ import annotations
 
+import os
+from pathlib import Path
 from typing import Any
+from urllib.parse import quote
 
 import pandas as pd
 
-from decentralized.data.display import as_plotted, describe_inputs
+from decentralized.data.display import describe_inputs
 from decentralized.training.labels.earlier_corrections import list_corrections
 from decentralized.training.labels.label_listing import RECORDED, format_cell, record_check
+from decentralized.training.labels.review_images import locate_images, read_shown_samples
 from decentralized.training.labels.sample_record import SampleRecord
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_files import write_json
-from decentralized.visualization.drawing.thumbnails import draw_thumbnails
+from decentralized.visualization.drawing.thumbnails import SIDE, draw_thumbnails
 from decentralized.visualization.spreadsheet import write_table
 
 MOST_REVIEWED = 300  # samples in the report: their pictures take up to half of a page's bytes
+SHEET_SIDE = 200  # pixels of an image in label_check.png
 
 
 def write_results(
@@ -32,7 +37,7 @@ def write_results(
     if has_plots and not any(suspect["content"] for suspect in record["suspects"]):
         from decentralized.visualization.plots.suspect_sheet import SHOWN, plot_suspects
 
-        inputs_k = as_plotted(check.run.job.dataset, check.take_inputs(check.order_m[:SHOWN]))
+        inputs_k = read_shown_samples(check, check.order_m[:SHOWN], SHEET_SIDE)
         plot_suspects(inputs_k, record["suspects"][:SHOWN], folder.label_check_path.with_suffix(".png"))
     return record
 
@@ -44,7 +49,8 @@ def record_review(check: SampleRecord, table: pd.DataFrame) -> dict[str, Any]:
     inputs_k = check.take_inputs(places_k)
     contents = describe_inputs(data, inputs_k)
     has_pictures = data.pictures or not (data.vocabulary or any(contents))
-    pictures = draw_thumbnails(as_plotted(data, inputs_k)) if has_pictures else [""] * len(places_k)
+    pictures = draw_thumbnails(read_shown_samples(check, places_k, SIDE)) if has_pictures else [""] * len(places_k)
+    files = locate_images(check, places_k)
 
     twin_labels = find_twin_labels(check, table)
     samples = []
@@ -53,6 +59,8 @@ def record_review(check: SampleRecord, table: pd.DataFrame) -> dict[str, Any]:
         sample["original"] = format_cell(row.get("original", row["label"]))
         shown = {"probability": row["probability"], "content": contents[k], "picture": pictures[k]}
         shown["twin_labels"] = twin_labels.get(places_k[k], [])
+        if file := files[k]:
+            shown["link"] = link_file(file, check.run.folder)
         if "predicted" in row:
             shown["predicted"] = format_cell(row["predicted"])
         samples.append(sample | shown | {"is_wrong": bool(is_wrong_m[places_k[k]])})
@@ -62,6 +70,14 @@ def record_review(check: SampleRecord, table: pd.DataFrame) -> dict[str, Any]:
         "samples": samples,
         "earlier": list_corrections(table.iloc[len(places_k) :]),
     }
+
+
+def link_file(file: Path, folder: Path) -> str:
+    """Return the address of a file for a page in this folder."""
+    try:
+        return "./" + quote(os.fsencode(Path(os.path.relpath(file.resolve(), folder.resolve())).as_posix()))
+    except ValueError:  # they are on different drives
+        return file.resolve().as_uri()
 
 
 def find_twin_labels(check: SampleRecord, table: pd.DataFrame) -> dict[int, list[str]]:

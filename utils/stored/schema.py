@@ -160,6 +160,7 @@ class Comparison(TypedDict):
     saved: dict[str, list[Count]] | None
     doubt: str | None
     is_guessing: bool | None
+    has_picked_checks: bool | None
     trainings: float | None
     metric: Metric
     runs: dict[str, list[Path] | None]
@@ -201,6 +202,7 @@ class ExperimentRun(TypedDict):
     metric: StoredMetric
     training: str  # how stage 2 differs from stage 1
     is_guessing: bool
+    has_picked_checks: bool | None
     stages: list[ExperimentStage]
 
 
@@ -240,10 +242,12 @@ class Tally(TypedDict):
 class ReviewedSample(Suspect):
     """A suspect with all digits of its labels. ``original``: its label before the run's corrections. ``picture``: what
     follows 'data:image/' in the address of its picture, if it has one. ``twin_labels``: the other labels of samples
-    that equal it. ``predicted``: the class that it looks like, if it belongs to a confusion."""
+    that equal it. ``predicted``: the class that it looks like, if it belongs to a confusion. ``link``: the address
+    of its image file."""
 
     original: str
     picture: str
+    link: str | None
     twin_labels: list[str] | None
     predicted: str | None
 

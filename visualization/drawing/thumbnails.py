@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import base64
 import io
+from collections.abc import Sequence
 
 import numpy as np
 from PIL import Image, ImageDraw
@@ -17,11 +18,11 @@ FEWEST_BANDS = 16  # features from which on a sequence is drawn as a spectrogram
 LINE_COLOUR = "#0072b2"
 
 
-def draw_thumbnails(inputs_k: np.ndarray) -> list[str]:
+def draw_thumbnails(inputs_k: np.ndarray | Sequence[np.ndarray]) -> list[str]:
     """Return each image (uint8 [k, H, W, C]) or sequence ([k, T, F]) as what follows 'data:image/' in an address."""
-    if inputs_k.ndim == 4:
+    if len(inputs_k) == 0 or inputs_k[0].ndim == 3:
         return [encode_image(draw_image(image_HWC)) for image_HWC in inputs_k]
-    draw = draw_spectrogram if inputs_k.shape[2] >= FEWEST_BANDS else draw_curve
+    draw = draw_spectrogram if inputs_k[0].shape[1] >= FEWEST_BANDS else draw_curve
     return [encode_image(draw(sequence_TF)) for sequence_TF in inputs_k]
 
 

@@ -20,16 +20,19 @@ SHOWN, COLUMNS = 32, 8
 CELL, CAPTION, HEADING, MARGIN = 1.4, 0.62, 0.55, 0.1  # inches
 LETTERS = 19  # of a line in a cell
 
+Samples = np.ndarray | Sequence[np.ndarray]
 
-def plot_suspects(inputs_k: np.ndarray, suspects: Sequence[Suspect], out: PathLike) -> Path:
+
+def plot_suspects(inputs_k: Samples, suspects: Sequence[Suspect], out: PathLike) -> Path:
     """Draw the samples, and write the sheet to ``out``."""
     return save(draw_suspects(inputs_k, suspects), out)
 
 
 @styled
-def draw_suspects(inputs_k: np.ndarray, suspects: Sequence[Suspect]) -> Figure:
+def draw_suspects(inputs_k: Samples, suspects: Sequence[Suspect]) -> Figure:
     """Draw images or sequences, as the contact sheet takes them, in the order of the ranking."""
-    paint, painted = painter(inputs_k)
+    is_images = np.ndim(inputs_k[0]) == 3  # which may differ in size
+    paint, painted = painter(np.asarray(inputs_k[:1] if is_images else inputs_k))
     width, height = MARGIN + COLUMNS * CELL, HEADING + -(-len(suspects) // COLUMNS) * (CELL + CAPTION)
     figure = Figure(figsize=(width, height))
     figure.set_layout_engine("none")

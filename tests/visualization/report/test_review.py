@@ -9,10 +9,17 @@ import numpy as np
 import pytest
 from PIL import Image
 
+from decentralized.training.labels.label_check import check_labels
+from decentralized.training.labels.label_listing import tabulate_labels
+from decentralized.training.labels.label_results import write_results
+from decentralized.training.scoring.stage1 import open_finished_run
+from decentralized.utils.config.parser import make_config
+from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.visualization.drawing.thumbnails import draw_thumbnails
 from decentralized.visualization.plots.suspect_sheet import draw_suspects
 from decentralized.visualization.report.checked_labels import list_check_parts
 from decentralized.visualization.report.html_page import Report, Section, write
+from tests.command import train
 
 SUSPECT = {
     "part": "train", "sample": "0", "source": "</script><b>.png", "owner": "", "label": "cat", "suggested": "cat",
@@ -57,3 +64,23 @@ def test_only_a_check_with_a_review_offers_choices(tmp_path, has_review):
     assert "&lt;/script&gt;&lt;b&gt;.png" in text and SUSPECT["source"] not in text
     assert ("Save corrections.csv" in text) == ("399 more are probably wrong" in text) == has_review
     assert ("An equal sample has the label <bdi>&lt;i&gt;dog</bdi>." in text) == has_review
+
+
+@pytest.mark.slow
+def test_the_review_shows_and_links_the_original_files(tmp_path):
+    exif = Image.Exif()
+    exif[0x0112] = 6  # the camera was turned
+    for i in range(40):
+        path = tmp_path / "my photos" / "ab"[i % 2] / f"#{i}.jpg"
+        path.parent.mkdir(parents=True, exist_ok=True)
+        Image.fromarray(np.random.default_rng(i).integers(0, 255, (100, 200, 3), dtype=np.uint8)).save(path, exif=exif)
+    stage = train(tmp_path, "--dataset_path", tmp_path / "my photos", "--image_size", 8, "--partition", "iid")
+    check = check_labels(open_finished_run(make_config(PruningConfig, {"stage1_dir": str(stage)})))
+    (tmp_path / "my photos/a/#0.jpg").unlink()
+    (tmp_path / "my photos/a/#2.jpg").write_bytes(b"damaged")
+    samples = write_results(check, tabulate_labels(check), has_review=True)["review"]["samples"]
+    for sample in samples:
+        picture = Image.open(io.BytesIO(base64.b64decode(sample["picture"].partition(",")[2])))
+        assert picture.size == ((8, 8) if sample["source"] in ("a/#0.jpg", "a/#2.jpg") else (64, 128))
+    links = {sample["source"]: sample.get("link") for sample in samples}
+    assert links["b/#1.jpg"] == "./../my%20photos/b/%231.jpg" and links["a/#0.jpg"] is None
