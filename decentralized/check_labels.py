@@ -27,6 +27,7 @@ from decentralized.flag_check import read_label_flags
 from decentralized.former_names import forward_names
 from decentralized.pruning.cleaned_run import count_suspects
 from decentralized.pruning.correcting import publish_check
+from decentralized.pruning.judge_advice import advise_judge_network
 from decentralized.pruning.publishing import publish_report
 from decentralized.pruning.removal_reasons import publish_checked_data
 from decentralized.training.labels.record_store import load_record
@@ -83,10 +84,12 @@ def check_stage(stage: Path, asked: argparse.Namespace) -> None:
         again = {"stage1_dir": folder if RunFolder(stage).is_stage1 else stage, **given}
         again |= {name: value for name, value in vars(config).items() if is_own(value)}
         flags = " ".join(f"--{name} {quote_word(value)}" for name, value in again.items() if value)
-        if can_refit(run.job):
+        if can_refit(check.run.job):
             print(f"to train again with the corrected labels: python main_pruned.py {flags} --wrong_labels relabel")
         else:
             print(f"to train again without them: python main_pruned.py {flags} --wrong_labels drop (or relabel)")
+    for line in advise_judge_network(run, check):
+        print(line)
 
 
 forward_names(__name__)

@@ -136,8 +136,7 @@ def merge_conditions(records: Sequence[dict[str, Any]]) -> dict[str, Any]:
         merged["trainings"] = max(costs)
     if epochs := [one["epochs"] for one in records if "epochs" in one]:  # early stopping makes them differ
         merged["epochs"] = [statistics.fmean(of_stage) for of_stage in zip(*epochs, strict=True)]
-    if any(one.get("is_guessing") for one in records):
-        merged["is_guessing"] = True
+    merged |= {name: True for name in ("is_guessing", "has_picked_checks") if any(one.get(name) for one in records)}
     if unharmed := [one["no_harm"] for one in records if "no_harm" in one]:
         finding, *advice = unharmed[0]
         merged["no_harm"] = [f"in {len(unharmed)} of {len(records)} seeds, {finding}", *advice]

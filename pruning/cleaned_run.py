@@ -1,7 +1,7 @@
 """``--wrong_labels``: train again without the training samples whose label seems wrong, or with the suggested labels.
 
     results/<run_name>/stage2_drop/           an ordinary run with --keep_samples
-    results/<run_name>/stage2_drop_random/    its control: each worker loses as many samples at random
+    results/<run_name>/stage2_drop_random/    its control: as many samples are lost at random
     results/<run_name>/stage2_relabel/        an ordinary run with --new_labels
 
 Validation and test samples stay as they are, so that all stages are measured alike.
@@ -38,7 +38,7 @@ def retrain_cleaned(run: FinishedRun, check: SampleRecord, action: str) -> dict[
         is_pruned = run.config.keep_samples and run.job.execution.rules.has_kept_samples_in_relabel
         stage2 = Stage2(Origin(action, 1.0, action), run.job.train_ids if is_pruned else None, suggest_labels(check))
         comparison = train_and_compare(run, stage2)
-        return add_refits(run, comparison) if can_refit(run.job) else comparison
+        return add_refits(run, comparison) if can_refit(check.run.job) else comparison
     kept_ids = select_samples(check, check.trust_m)
     share = round(len(kept_ids) / len(run.job.train_ids), 4)
     return train_and_compare(run, Stage2(Origin(action, share, cleaning=action), kept_ids))

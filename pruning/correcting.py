@@ -7,6 +7,7 @@ from typing import Any
 from decentralized.data.tables.table_files import one_line
 from decentralized.pruning.cleaned_run import count_suspects, retrain_cleaned
 from decentralized.pruning.publishing import publish_run
+from decentralized.pruning.removal_reasons import publish_checked_data
 from decentralized.training.core.data_split import load_data
 from decentralized.training.labels.earlier_corrections import tabulate_for_review
 from decentralized.training.labels.label_check import check_task
@@ -32,10 +33,13 @@ def clean_labels(config: PruningConfig, action: str) -> dict[str, Any]:
         train_baselines(config, stage1.summary, [stage1.run_dir])
     check = load_record(stage1)
     publish_check(check, config.plots)
+    if check.judge:  # cleaned.csv must not stay with another judge, if stage 2 is refused or interrupted
+        publish_checked_data(stage1, check)
     results = {}
+    is_blind = check.judge is not None and check.judge.is_blind
     has_further_epochs = config.is_continued and config.stage2_epochs is not None
     is_needed = RunFolder(stage1.folder).is_seed  # a comparison over seeds needs every seed
-    if count_suspects(check) or is_needed or (action == "relabel" and can_refit(stage1.job)):
+    if count_suspects(check) or is_needed or (action == "relabel" and can_refit(check.run.job) and not is_blind):
         results["comparison"] = retrain_cleaned(stage1, check, action)
     elif has_further_epochs and stage1.job.execution.rules.has_epochs_without_corrections:
         print("no training label is called wrong, so stage 2 only continues the training")

@@ -9,7 +9,9 @@ from decentralized.data.checked.checked_reading import OF_USERS
 from decentralized.former_names import forward_names
 from decentralized.pruning.across_seeds import SUMMARIES, summarize_comparisons
 from decentralized.pruning.inspections import has_advice
+from decentralized.pruning.judge_advice import advise_judge_network
 from decentralized.pruning.prune import write_node_view
+from decentralized.pruning.removal_reasons import read_used_record
 from decentralized.pruning.stage2.folders import comparison_name
 from decentralized.pruning.stage2.stage_comparison import locate_compared
 from decentralized.pruning.stage2_results import publish_stage2
@@ -45,6 +47,9 @@ def publish_run(stage1: Stage1 | FinishedRun, results: dict[str, Any], check: Sa
     data_lines = publish_stage2(stage1, comparison, check) if comparison or check else []
     if data_lines and (check or (has_advice(stage1) and config.dataset_name in OF_USERS)):
         print("\n".join(data_lines))
+    if data_lines and config.check_with:
+        for line in advise_judge_network(stage1, check or read_used_record(stage1), comparison):
+            print(line)
     if config.plots:
         draw(stage1, results, method, locate_compared(stage1.folder, comparison) if comparison else None)
         if has_advice(stage1):

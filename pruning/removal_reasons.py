@@ -21,6 +21,8 @@ from decentralized.training.labels.returned.given_back import write_user_files
 from decentralized.training.labels.sample_record import SampleRecord
 from decentralized.training.scoring.stage1 import FinishedRun, Stage1
 from decentralized.utils.errors import UsageError
+from decentralized.utils.process.progress import say
+from decentralized.utils.stored.cleaned_files import find_unedited, write_cleaned
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_files import read_json
 from decentralized.utils.stored.sentences import is_unchanged
@@ -36,7 +38,21 @@ def publish_record(run: Run, record: SampleRecord) -> list[str]:
         record = replace(record, removals={**(record.removals or {}), **removals})
     if record.removals is not None:
         store_parts(run, {"removals": {"reasons": list(record.removals.items())}})
+    keep_judged_labels(run, record)
     return write_user_files(record)
+
+
+def keep_judged_labels(run: Run, record: SampleRecord) -> None:
+    """Copy cleaned.csv if it has the labels of a judge, and another check is about to replace them."""
+    earlier = read_parts(run).get("cleaned", {}).get("judge", "")
+    judge = run.config.judge if record.judge and not record.judge.is_blind else ""
+    if judge == earlier:
+        return
+    usual_path = RunFolder(run.folder).cleaned_path
+    if earlier and (path := find_unedited(usual_path)).is_file():
+        copy = write_cleaned(usual_path.with_stem(f"{usual_path.stem}_by_{earlier}"), path.read_bytes())
+        say(f"{path.name} now follows this command's check; the labels of the judge {earlier} stay in {copy}")
+    store_parts(run, {"cleaned": {"judge": judge}})
 
 
 def add_last_removals(run: Run, record: SampleRecord) -> SampleRecord:

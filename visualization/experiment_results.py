@@ -89,6 +89,7 @@ class Setting:
     entries: dict[str, Entry]
     is_guessing: bool
     seeds_S: list[int]
+    has_picked_checks: bool = False
 
     @property
     def seeds(self) -> int:
@@ -159,11 +160,13 @@ def read_setting(folder: Path, runs: Sequence[ExperimentRun], share: Share) -> S
             entry.stages.append(folder / run["folder"] / stage["folder"])
             entry.records_S.append(stage)
     has_guessed = any(run["is_guessing"] for run in runs)
-    if len(runs) != 2 and not has_guessed:
+    has_picked_checks = any(run.get("has_picked_checks") for run in runs)
+    if len(runs) != 2 and not has_guessed and not has_picked_checks:
         subtract_controls(entries)
     flags = runs[0]["settings"]
     seeds_S = [run["seed"] for run in runs]
-    return Setting(phrase_flags(flags), flags, share, Metric(**runs[0]["metric"]), entries, has_guessed, seeds_S)
+    metric = Metric(**runs[0]["metric"])
+    return Setting(phrase_flags(flags), flags, share, metric, entries, has_guessed, seeds_S, has_picked_checks)
 
 
 def identify_stage(stage: ExperimentStage) -> tuple[str, str | None]:

@@ -98,6 +98,8 @@ def list_table_notes(settings: Sequence[Setting], experiment: Experiment) -> lis
     for setting in settings:
         if setting.is_guessing:
             notes.append(f"{setting.name}: no verdict, because a model of stage 1 is no better than guessing")
+        if setting.has_picked_checks:
+            notes.append(f"{setting.name}: {sentences.PICKED}")
         if setting.seeds < seeds:
             notes.append(f"{setting.name}: only {count_noun(setting.seeds, 'seed')} finished")
     for training in filter(None, dict.fromkeys(run["training"] for run in experiment["runs"])):
@@ -234,7 +236,7 @@ def write_latex(path: Path, settings: Sequence[Setting], notes: Sequence[str]) -
 def find_best(setting: Setting, entries: Mapping[str, Entry]) -> list[str]:
     """Return the prunings with the best mean, as far as the table shows it."""
     means = {name: entry.mean for name, entry in entries.items() if entry.is_pruned and np.isfinite(entry.mean)}
-    if setting.is_guessing or not means:
+    if setting.is_guessing or setting.has_picked_checks or not means:
         return []
     best = max(means.values()) if setting.metric.higher_is_better else min(means.values())
     return [name for name, mean in means.items() if setting.metric.format(mean) == setting.metric.format(best)]

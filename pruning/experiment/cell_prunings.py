@@ -28,8 +28,10 @@ from decentralized.pruning.stage2.stage_comparison import describe_training_chan
 from decentralized.pruning.stage2_results import publish_stage2
 from decentralized.training.core.data_split import load_data
 from decentralized.training.core.prepared_job import Job
+from decentralized.training.labels.checked_run import prepare_check
 from decentralized.training.labels.label_listing import list_caveats
 from decentralized.training.labels.record_store import load_record
+from decentralized.training.labels.refit.picked_checks import has_picked_checks
 from decentralized.training.measuring.guessing import is_guessing
 from decentralized.training.scoring.own_methods import (
     digest_method,
@@ -150,6 +152,7 @@ class Prunings:
         return {
             "metric": vars(Metric.of(stage1.summary)),
             "is_guessing": is_guessing(stage1.job.dataset, stage1.summary),
+            "has_picked_checks": has_picked_checks(prepare_check(stage1)),
             "training": describe_stage2_training(describe_training_change(stage1)),
             "stages": [unpruned, *stages],
         }

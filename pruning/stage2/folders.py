@@ -188,9 +188,9 @@ def comparison_name(run_dir: Path) -> str:
 def check_stage2(config: PruningConfig) -> None:
     """Raises :class:`UsageError` where stage 2 is stored already and no flag says what becomes of it. (Whether a
     control is the answer shows once the samples to keep are known, and the folder of a ``--selection`` once stage 1
-    is open.)"""
+    is open. So does that of a judge.)"""
     is_decided = config.resume or config.overwrite or config.audit or config.sweep or config.chooses
-    if config.prunes_by and not is_decided and config.selection is None:
+    if config.prunes_by and not is_decided and config.selection is None and not config.check_with:
         folder, code = find_pruning_folder(config), digest_method(config.prunes_by)
         _, run_dir = locate_pruning(config, folder, config.prunes_by, config.train_ratio, code)
         if not is_only_control(run_dir):
@@ -238,6 +238,8 @@ def is_same_pruning(then: dict[str, Any] | None, now: dict[str, Any]) -> bool:
     """Return whether a stage 2 was pruned as it would be now."""
     if then is None:
         return False
+    if now.get("is_centred") is False:  # older records lack the entry
+        then = {"is_centred": False} | then
     notes = (*OF_CODE, "check_failure")  # the digest of the kept samples shows whether these matter
     then, now = ({name: value for name, value in record.items() if name not in notes} for record in (then, now))
     return then == restate_as_format_1(now, then)

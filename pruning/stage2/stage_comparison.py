@@ -25,7 +25,9 @@ from decentralized.pruning.stage2.stage2_record import (
     describe_selection,
     name_judge,
 )
+from decentralized.training.labels.checked_run import prepare_check
 from decentralized.training.labels.record_store import load_record
+from decentralized.training.labels.refit.picked_checks import has_picked_checks
 from decentralized.training.measuring.final_result import measure_lead
 from decentralized.training.measuring.guessing import is_guessing
 from decentralized.training.scoring.own_methods import describe_formula
@@ -117,6 +119,8 @@ def compare_stages(
         record["missed_classes"] = missed
     if is_guessing(stage1.job.dataset, before):
         record["is_guessing"] = True
+    if has_picked_checks(prepare_check(stage1)):
+        record["has_picked_checks"] = True
     record["verdict"] = describe_verdict(record, Metric.of(before))
     write_comparison(stage1.folder, locate_compared(stage1.folder, record), record)
     return record

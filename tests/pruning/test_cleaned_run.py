@@ -116,3 +116,11 @@ def test_another_length_stands_beside_the_first_correction(tmp_path):
     prune(tmp_path, *flags)
     stages = prune(tmp_path, *flags, "--stage2_epochs", "1").glob("stage2_*")
     assert sorted(stage.name for stage in stages) == ["stage2_relabel", "stage2_relabel_epochs1"]
+
+
+def test_a_relabelling_after_a_pruning_removes_no_row(tmp_path):
+    flags = "--flip_labels", "0.3", "--epochs", "8", "--no-control"
+    run = prune(tmp_path, *flags, "--pruning_algorithm", "random", "--train_ratio", "0.8")
+    assert pd.read_csv(run / "cleaned.csv").is_removed.sum() == 60
+    prune(tmp_path, *flags, "--wrong_labels", "relabel")
+    assert (run / "stage2_relabel").is_dir() and not pd.read_csv(run / "cleaned.csv").is_removed.any()

@@ -7,6 +7,7 @@
     model_outputs.py        the outputs of these models for all labelled samples
     memorization.py         the same without what a training sample has taught the models about itself
     ridge_twins.py          the same for a ridge regression, without a sample and its copies
+    related_samples.py      further samples that it leaves out together; similar_images.py: the frames of a scene
     label_noise.py          classes and multi-label targets: how often labels are wrong, and which ones
     one_fit.py              classes after a short training on photographs: the same by one cheap fit
     calibration.py          the probabilities of the true classes, from the outputs
@@ -17,7 +18,7 @@
     pretrained_judge.py     --check_with: the same checks on the features of a frozen network
     label_listing.py        the record as a table and in words
     earlier_corrections.py  the corrections that a second review must keep
-    label_results.py        the files that hold the ranking
+    label_results.py        the files that hold the ranking; review_images.py: their pictures
     returned/               cleaned.csv and to_check.csv
     pruning_doubts.py       what selections derive from the record
     margins.py              the mean margin of each sample, for --selection ccs

@@ -29,6 +29,8 @@ from decentralized.training.labels.refit.checked_judgement import (
     judge_by_checked,
     list_cheap_labels,
 )
+from decentralized.training.labels.refit.picked_checks import set_picked_aside
+from decentralized.training.labels.related_samples import count_seen_tests
 from decentralized.training.labels.sample_record import TRAIN, VAL, Rule, SampleRecord
 from decentralized.training.labels.value_outliers import judge_values
 from decentralized.training.scoring.stage1 import FinishedRun, Stage1
@@ -42,7 +44,10 @@ FEWEST_IN_TEAM = 10  # of an owner, where the other owners tell how good the mod
 @count_time(CHOOSING)
 def check_labels(run: FinishedRun | Stage1, has_test: bool = True, is_quick: bool = False) -> SampleRecord:
     """Judge every label of a simulated run. ``is_quick``: by three of its models instead of eight."""
-    return judge_labels(prepare_check(run, is_quick), has_test)
+    record = judge_labels(set_picked_aside(prepare_check(run, is_quick)), has_test)
+    if model_outputs.find_scenes(record.run) is None:
+        return record
+    return dataclasses.replace(record, seen_tests=count_seen_tests(run.job))
 
 
 def judge_labels(run: CheckedRun, has_test: bool = True) -> SampleRecord:
@@ -104,7 +109,8 @@ def join_test_rows(learned: SampleRecord, whole: SampleRecord) -> SampleRecord:
     judgement = dataclasses.replace(learned.judgement, **joined)  # type: ignore[arg-type]
     if whole.margin_m is not None:
         whole.margin_m[: len(learned.ids_m)] = learned.margin_m
-    return dataclasses.replace(whole, judgement=judgement, wrong_counts=learned.wrong_counts)
+    counts = {"wrong_counts": learned.wrong_counts, "seen_tests": learned.seen_tests}
+    return dataclasses.replace(whole, judgement=judgement, **counts)  # type: ignore[arg-type]
 
 
 def judge_together(
@@ -197,11 +203,13 @@ def judge_by_outputs(record: SampleRecord, rule: Rule, outputs_SmC: np.ndarray) 
         judgement = restore_unit(judgement, data.task, targets_m)
     else:
         group_m = list_groups(record)
+        scenes = model_outputs.find_scenes(run)
         judge_one_class = partial(
             judge_classes,
             has_batches=job.execution.rules.has_misfiled_labels,
             others=run.others,
             has_quick_calibration=job.execution.rules.has_quick_calibration,
+            scene_m=None if scenes is None else scenes.group_m[: len(labels_m)],
         )
         judge = judge_one_class if data.task.one_class else judge_findings
         judgement = judge(outputs_SmC, labels_m, is_trained_m, group_m, read_rows(job, has_test))

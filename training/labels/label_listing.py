@@ -26,13 +26,14 @@ from decentralized.training.labels.refit.checked_judgement import FEWEST_TO_REFI
 from decentralized.training.labels.sample_record import PARTS, TEST, VAL, Rule, SampleRecord, WrongCounts
 from decentralized.utils.statistics import measure_detection
 from decentralized.utils.stored.formats import FORMAT
-from decentralized.utils.stored.sentences import describe_judge, spell_method
+from decentralized.utils.stored.sentences import USE_PICKED, describe_judge, spell_method
 from decentralized.utils.wording import count_noun
 
 RECORDED = 50  # of the most suspicious samples, for the report
 NEXT_TO_NONE = 3, 0.005  # a number and a share of wrong labels, below both of which there seem to be none
 MOST_BATCHES = 5  # that are named
 WEAK_REFIT = 0.6  # the mean probability of a held-out checked label
+FEW_SIMILAR, MANY_SIMILAR = 0.04, 0.1  # shares of the images; CIFAR's own look-alikes are 2 %
 DOMINANT = 10  # times the variance of the other values
 
 
@@ -143,6 +144,8 @@ def describe_verdict(check: SampleRecord) -> str:
     """Return the result in one sentence, which the report shows at its top."""
     found, m = check.judgement, len(check.ids_m)
     estimate = found.expected_m.sum()
+    if check.judge and check.judge.is_blind:
+        return "the judge predicts these labels no better than chance, so it changes none"
     if can_refit(check.run.job):
         unchecked = int((~find_checked(check.run.job, check.run.job.train_ids)).sum())
         share = estimate / max(1, unchecked)
@@ -290,14 +293,41 @@ def list_caveats(record: SampleRecord) -> list[str]:
     lines = [describe_spared(record.run.job), describe_refuted(record), describe_strays(record)]
     if record.judgement.is_weighted:
         lines.append("the checked samples have other class shares than the training, so the check has weighted them")
-    if (judge := record.judge) and judge.is_worse:
+    if record.are_checks_picked:
+        lines.append(
+            "warning: the checked samples seem picked, not drawn at random, so the check learns nothing from them: "
+            f"{USE_PICKED}, as to_check.csv now does"
+        )
+    if record.judge and record.judge.is_blind:
+        return [*filter(None, lines), "warning: the judge is at chance level: choose another, or omit --check_with"]
+    tests = len(record.run.job.dataset.test_targets_m)
+    if record.seen_tests > FEW_SIMILAR * tests:
+        lines.append(
+            f"warning: {record.seen_tests:,} of {tests:,} test images nearly equal a training image, so the test "
+            "accuracy is too good for new scenes: put each whole burst into train/ or test/"
+        )
+    return list(filter(None, [*lines, *list_judge_caveats(record), describe_weakness(record)]))
+
+
+def list_judge_caveats(record: SampleRecord) -> list[str]:
+    """List what limits the check of a pretrained judge."""
+    judge, job = record.judge, record.run.job
+    if judge is None:
+        return []
+    lines = []
+    if judge.is_worse:
         lines.append(
             f"warning: the judge is clearly worse than stage 1 ({100 * judge.val_accuracy:.1f} against "
             f"{100 * judge.stage1_val_accuracy:.1f} % of the validation samples): check without --check_with"
         )
-    if record.judge and not can_refit(record.run.job):
+    if judge.vouching > MANY_SIMILAR * len(job.train_ids):
+        lines.append(
+            f"warning: {judge.vouching:,} training images nearly equal another, and hide its wrong label in a run of "
+            "this older format: train a new run, and check that"
+        )
+    if not can_refit(job) and not record.are_checks_picked:
         lines.append("without checked labels, mistakes that many labels share stay hidden: see --checked_labels")
-    return list(filter(None, [*lines, describe_weakness(record)]))
+    return lines
 
 
 def describe_check(check: SampleRecord) -> list[str]:
@@ -312,7 +342,7 @@ def describe_check(check: SampleRecord) -> list[str]:
         lines.append(f"{first} probably wrong, and another label is suggested")
     if check.wrong_counts:
         lines.append(describe_wrong_counts(check.wrong_counts))
-    elif job.dataset.checks is not None and not can_refit(job):
+    elif job.dataset.checks is not None and not can_refit(job) and not check.are_checks_picked:
         lines.append(f"the check cannot learn from fewer than {FEWEST_TO_REFIT} checked validation samples: check more")
     if check.judge:
         lines.append(describe_judge(check.judge.name, check.judge.test_accuracy))

@@ -22,6 +22,7 @@ from decentralized.data.tasks.multilabel import UNKNOWN
 from decentralized.training.labels.calibration import Calibration, QuickCalibration
 from decentralized.training.labels.memorization import remove_memorization
 from decentralized.training.labels.misfiled_batches import Batch, find_batches
+from decentralized.utils.random import numpy_rng
 
 FIRST_RATE = 0.15  # of wrong labels: estimates fall to the truth faster than they rise to it
 HIGHEST_RATE = 0.5  # of the samples of a class: above it the label would be the class
@@ -313,10 +314,12 @@ def judge_classes(
     has_batches: bool = True,
     others: OtherOwners | None = None,
     has_quick_calibration: bool = True,
+    scene_m: np.ndarray | None = None,
 ) -> Judgement:
     """Judge labels by the logits of S states of a training. ``rows_mF``: the inputs, where they are rows of a table.
     ``has_batches``: misfiled batches are looked for, and pairs of classes get their own rates more readily.
-    ``others``: where these are the samples of one owner in a team. ``has_quick_calibration``: of many classes."""
+    ``others``: where these are the samples of one owner in a team. ``has_quick_calibration``: of many classes.
+    ``scene_m``: the groups of similar images."""
     _, m, C = outputs_SmC.shape
     kind = QuickCalibration if has_quick_calibration and C > MANY_CLASSES else Calibration
     is_label_mC = labels_m[:, None] == np.arange(C)
@@ -332,7 +335,13 @@ def judge_classes(
         centred_SmC = remove_memorization(centred_SmC, is_label_mC, is_trained_m, predict)
         calibration = kind.of_outputs(centred_SmC, rows_mF)
     pair_evidence = PAIR_EVIDENCE if has_batches else 1.0
-    probabilities_mC, noise = choose_noise(calibration, labels_m, group_m, pair_evidence, elsewhere_C)
+    if scene_m is None:
+        probabilities_mC, noise = choose_noise(calibration, labels_m, group_m, pair_evidence, elsewhere_C)
+    else:  # One frame stands for its scene. Repeated mistakes would pass for a pattern of the model.
+        order_m, k = order_by_scenes(scene_m, labels_m, group_m)
+        fitted = labels_m[order_m[:k]], group_m[order_m[:k]]
+        probabilities_mC, noise = choose_noise(calibration.select(order_m), *fitted, pair_evidence, elsewhere_C)
+        probabilities_mC = probabilities_mC[order_m.argsort()]
     is_known_C = find_known_classes(probabilities_mC, labels_m, elsewhere_C)
     judgement = apply_bayes_rule(probabilities_mC, noise, labels_m, group_m, is_known_C)
     if not has_batches:
@@ -340,6 +349,16 @@ def judge_classes(
     is_table = rows_mF is not None
     batches = find_batches(centred_SmC.mean(0), labels_m, judgement.probability_m, is_known_C, is_table=is_table)
     return add_batches(judgement, batches)
+
+
+def order_by_scenes(scene_m: np.ndarray, labels_m: np.ndarray, group_m: np.ndarray) -> tuple[np.ndarray, int]:
+    """Return an order [m] that begins with a random frame for each scene and label, and how many these are. Each group
+    has one at least, since it needs a rate."""
+    shuffled_m = numpy_rng("frames").permutation(len(labels_m))
+    of_scenes = np.unique(np.column_stack([scene_m, labels_m])[shuffled_m], axis=0, return_index=True)[1]
+    of_groups = np.unique(group_m[shuffled_m], return_index=True)[1]
+    first_k = np.union1d(shuffled_m[of_scenes], shuffled_m[of_groups])
+    return np.concatenate([first_k, np.setdiff1d(shuffled_m, first_k)]), len(first_k)
 
 
 def apply_bayes_rule(

@@ -18,9 +18,10 @@ from decentralized.data.duplicates import find_copies
 from decentralized.training.core.final_pass import load_pass
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.labels.checked_run import CheckedRun
-from decentralized.training.labels.ridge_twins import leave_twins_out
+from decentralized.training.labels.related_samples import Related, load_related, merge_frames
+from decentralized.training.labels.ridge_twins import join_groups, leave_twins_out
 from decentralized.training.protocols import load_protocol, ridge
-from decentralized.training.protocols.ridge import Ridge, Sums
+from decentralized.training.protocols.ridge import Ridge, Solution, Sums
 from decentralized.training.scoring.stage1 import has_rows
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.machine import memory
@@ -30,6 +31,7 @@ from decentralized.workers.evaluation import compute_outputs
 COPIES = 5  # of all outputs, at most, while labels are judged
 SHARE_OF_MEMORY = 0.6
 PIECE = 8192  # samples whose features are in float64 at once
+SMALL_PENALTY, PENALTY_STEP = 0.01, 3
 
 
 def list_parts(job: Job, has_test: bool = True) -> list[tuple[Samples, Tensor]]:
@@ -61,6 +63,12 @@ def is_solved(job: Job) -> bool:
 def is_left_out(run: CheckedRun) -> bool:
     """Return whether a ridge regression judges each sample without having seen it."""
     return run.is_of_judge or is_solved(run.job)
+
+
+def find_scenes(run: CheckedRun) -> Related | None:
+    """Return the similar images of a run, if its check leaves them out together."""
+    has_scenes = is_left_out(run) and run.job.dataset.pictures and run.job.execution.rules.has_related_groups
+    return load_related(run.job) if has_scenes else None
 
 
 def collect_outputs(run: CheckedRun, has_test: bool = True, has_early_tests: bool = True) -> np.ndarray:
@@ -96,7 +104,7 @@ def leave_one_out(
     job: Job, trust_m: np.ndarray | None = None, has_test: bool = True, other_sums_S: Tensor | None = None
 ) -> Tensor:
     """Return the output [m, C] for each sample of the ridge regression of all others, of any part of the data.
-    ``trust_m`` multiplies their weights. The copies of a sample are left out with it (ridge_twins.py).
+    ``trust_m`` multiplies their weights. Copies and related samples are left out together (ridge_twins.py).
     ``other_sums_S``: the sums of other owners' samples.
 
     Without a sample of leverage h its residual is 1 / (1 - h) times as large. That is exact for a fixed penalty and
@@ -110,14 +118,28 @@ def solve_leaving_out(
     """Return :func:`leave_one_out`, and the layer [C, F + 1] that leaves no sample out."""
     task, C = job.samples.task, job.dataset.task.num_outputs
 
+    group_m = read_copy_groups(job, has_test)
+    factor_m = torch.ones(len(group_m)) if trust_m is None else torch.from_numpy(trust_m)
+    merged_mF = None
+    has_named_groups = False
+    if job.execution.rules.has_related_groups:
+        group_m = join_groups(group_m, load_related(job).group_m[: len(group_m)])
+        if job.dataset.pictures:
+            merged_mF, factor_m = merge_frames(job, factor_m.double())
+        else:
+            has_named_groups = job.dataset.group_n is not None
+
     def read_pieces() -> Iterator[tuple[Tensor, Tensor, Tensor]]:
         done = 0
         for part, (samples, all_ids) in enumerate(list_parts(job, has_test)):
             for ids in all_ids.split(PIECE):
                 features_bF, targets_b = samples.plain(ids.to(samples.targets_n.device))
                 weights_b = task.weights(targets_b).cpu() * (job.sample_weights_n[ids] > 0 if part == 0 else 1)
-                if trust_m is not None:
-                    weights_b, done = weights_b * torch.from_numpy(trust_m[done : done + len(ids)]), done + len(ids)
+                places = slice(done, done + len(ids))
+                done += len(ids)
+                weights_b = weights_b * factor_m[places]
+                if merged_mF is not None:
+                    features_bF = merged_mF[places]
                 targets_bC = torch.nn.functional.one_hot(targets_b, C) if task.one_class else targets_b[:, 0]
                 targets_bC = targets_bC.double().cpu()
                 yield features_bF.double().cpu(), targets_bC.nan_to_num(), weights_b * targets_bC.isfinite().all(1)
@@ -126,19 +148,34 @@ def solve_leaving_out(
     for piece in read_pieces():
         total_S = total_S + Sums.of_samples(*piece).flatten()
     sums = Sums.from_vector(total_S, job.samples.shape[0] + 1, C)
-    solution = ridge.solve_ridge(sums, 1, penalty_rule=ridge.find_penalty_rule(job))
     moments, _ = ridge.standardize_sums(sums, 1)
-    inverse_FF = torch.linalg.inv(moments.covariance_FF + solution.penalty * torch.eye(len(moments.std_F)).double())
-    outputs, leverages = [], []
-    for features_bF, targets_bC, weights_b in read_pieces():
-        scaled_bF = (features_bF - moments.mean_F) / moments.std_F
-        leverage_b = weights_b * (1 + (scaled_bF @ inverse_FF * scaled_bF).sum(1)) / moments.n
-        residuals_bC = targets_bC - features_bF @ solution.weight_CF.T - solution.bias_C
-        outputs.append(targets_bC - residuals_bC / (1 - leverage_b[:, None]).clamp(min=1e-12))
-        leverages.append(leverage_b)
-    outputs_mC = torch.cat(outputs)
-    if job.execution.rules.has_ridge_for_copies:
-        copy_group_m = read_copy_groups(job, has_test)
-        leave_twins_out(outputs_mC, read_pieces(), torch.cat(leverages), copy_group_m, solution, moments, inverse_FF)
+
+    def leave_out(solution: Solution) -> Tensor:
+        inverse_FF = torch.linalg.inv(moments.covariance_FF + solution.penalty * torch.eye(len(moments.std_F)).double())
+        outputs, leverages = [], []
+        for features_bF, targets_bC, weights_b in read_pieces():
+            scaled_bF = (features_bF - moments.mean_F) / moments.std_F
+            leverage_b = weights_b * (1 + (scaled_bF @ inverse_FF * scaled_bF).sum(1)) / moments.n
+            residuals_bC = targets_bC - features_bF @ solution.weight_CF.T - solution.bias_C
+            outputs.append(targets_bC - residuals_bC / (1 - leverage_b[:, None]).clamp(min=1e-12))
+            leverages.append(leverage_b)
+        outputs_mC = torch.cat(outputs)
+        if job.execution.rules.has_ridge_for_copies:
+            leave_twins_out(outputs_mC, read_pieces(), torch.cat(leverages), group_m, solution, moments, inverse_FF)
+        return outputs_mC
+
+    def measure_error(outputs_mC: Tensor) -> float:
+        targets, weights = zip(*(piece[1:] for piece in read_pieces()), strict=True)
+        return float((outputs_mC - torch.cat(targets)).square().sum(1) @ torch.cat(weights).double())
+
+    solution = ridge.solve_ridge(sums, 1, penalty_rule=ridge.find_penalty_rule(job))
+    outputs_mC = leave_out(solution)
+    # That penalty suits further rows of the same groups. It rises as long as that helps on groups that are left out.
+    while has_named_groups and solution.penalty < ridge.PENALTIES[-1]:
+        stronger = ridge.solve_ridge(sums, 1, penalty=PENALTY_STEP * max(solution.penalty, SMALL_PENALTY))
+        stronger_mC = leave_out(stronger)
+        if measure_error(stronger_mC) >= measure_error(outputs_mC):
+            break
+        solution, outputs_mC = stronger, stronger_mC
     scale = ridge.choose_scale(solution, job.execution.rules) if task.one_class else 1.0
     return outputs_mC * scale, torch.column_stack([solution.weight_CF, solution.bias_C]) * scale

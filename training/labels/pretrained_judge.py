@@ -8,7 +8,7 @@ With checked labels, three things differ (docs/measurements/labels-results.md):
 3. People confuse what looks alike, so the estimated number of mistakes is too low. The checked samples correct it.
 
 Legend: m samples (training, validation, test), n training samples, k of them, v validation samples, C classes,
-F features, A = F + 1 with a bias.
+K of them, F features, A = F + 1 with a bias.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ import numpy as np
 import torch
 from scipy.optimize import brentq
 from scipy.special import expit
-from scipy.stats import binom
+from scipy.stats import binom, rankdata
 from torch import Tensor
 
 from decentralized.data.core.batches import FeatureSamples
@@ -29,15 +29,24 @@ from decentralized.training.labels.checked_run import CheckedRun
 from decentralized.training.labels.label_check import check_task, judge_labels, list_samples, measure_margins
 from decentralized.training.labels.label_noise import Judgement
 from decentralized.training.labels.model_outputs import solve_leaving_out
-from decentralized.training.labels.refit.checked_judgement import Refitted, can_refit, judge_by_refit
+from decentralized.training.labels.refit.checked_judgement import (
+    Refitted,
+    can_refit,
+    judge_by_refit,
+    solve_without_checked_scenes,
+)
+from decentralized.training.labels.refit.picked_checks import set_picked_aside
+from decentralized.training.labels.related_samples import count_seen_tests, load_related
 from decentralized.training.labels.sample_record import TEST, VAL, JudgeResult, Rule, SampleRecord
-from decentralized.utils.stored.formats import FORMAT, Rules
+from decentralized.utils.stored.formats import Rules
 from decentralized.utils.stored.stopwatch import CHOOSING, count_time
 from decentralized.workers.evaluation import compute_outputs
 
 MOST_RAISE = 1.25  # of the estimated number of mistakes, so that noise in the checked samples cannot invent any
 MOST_SHIFT = 1.0  # of the log odds of each label
-CHANCE = 0.05  # below it, the judge is clearly worse than stage 1
+CHANCE = 0.05  # below it, the judge is clearly worse or better than a model
+CLEAR_SCORE = 3.0  # standard deviations above chance
+USEFUL_LEAD = 0.05  # of the AUROC over chance
 
 
 @count_time(CHOOSING)
@@ -48,30 +57,39 @@ def check_with_network(run: CheckedRun, name: str) -> SampleRecord:
     n = len(job.train_ids)
     features_mF = compute_features(job, name)
     features_mF = (features_mF - features_mF[:n].mean(0)) / features_mF[:n].std(0).clamp(min=CONSTANT)
+    run = set_picked_aside(run)
     judge = replace_inputs(run, features_mF)
+    unjudged = list_samples(judge, has_test=True)
 
-    if can_refit(job):
-        record = list_samples(judge, has_test=True)
-        left_out_mC, layer_CA = solve_leaving_out(judge.job, trust_m=record.is_train_m)
-        refitted = judge_by_refit(judge, layer_CA, features_mF, left_out_mC[:n].float(), record.labels_m)
+    if can_refit(judge.job):
+        judge, left_out_mC, layer_CA = solve_without_checked_scenes(judge)
+        refitted = judge_by_refit(judge, layer_CA, features_mF, left_out_mC[:n].float(), unjudged.labels_m)
         logits_mC = refitted.logits_mC
         record = replace(
-            record,
-            judgement=revise_verdicts(refitted, record),
-            margin_m=measure_margins(logits_mC.numpy(), record.labels_m),
+            unjudged,
+            judgement=revise_verdicts(refitted, unjudged),
+            margin_m=measure_margins(logits_mC.numpy(), unjudged.labels_m),
             wrong_counts=refitted.wrong_counts,
-            has_check=True,
         )
+        is_seeing = beats_chance(unjudged, logits_mC, unjudged.part_m == VAL)
     else:
         record = judge_labels(judge)
+        left_out_mC, _ = solve_leaving_out(judge.job, trust_m=record.is_train_m)
         logits_mC, _ = solve_leaving_out(judge.job, trust_m=record.is_train_m & ~record.judgement.is_wrong_m)
+        is_seeing = False
 
-    record = replace(record, run=run)
-    return replace(record, judge=measure_judge(record, name, logits_mC.argmax(1).numpy()))
+    # To a judge that sees nothing, every label is more likely wrong than right.
+    is_blind = not (is_seeing or beats_chance(unjudged, left_out_mC, unjudged.part_m != TEST))
+    if is_blind:
+        record = replace(unjudged, judgement=withhold_verdicts(record), margin_m=record.margin_m)
+    record = replace(record, run=run, has_check=True, seen_tests=count_seen_tests(judge.job))
+    vouching = 0 if job.execution.rules.has_related_groups else int(load_related(judge.job).is_close_m[:n].sum())
+    result = measure_judge(record, name, logits_mC.argmax(1).numpy())
+    return replace(record, judge=result._replace(is_blind=is_blind, vouching=vouching))
 
 
 def replace_inputs(run: CheckedRun, features_mF: Tensor) -> CheckedRun:
-    """Return the run with features for its images. It follows today's rules, since no older format had a judge."""
+    """Return the run with features for its images. It follows format 16 at least, the first with a judge."""
     job, data = run.job, run.job.dataset
     ids = torch.cat([job.train_ids, job.val_ids])
     by_id = features_mF.new_zeros(len(data.targets_n), features_mF.shape[1])
@@ -80,8 +98,8 @@ def replace_inputs(run: CheckedRun, features_mF: Tensor) -> CheckedRun:
         FeatureSamples(features, labels, torch.zeros(1), torch.ones(1), task=data.task)
         for features, labels in ((by_id, data.targets_n), (features_mF[len(ids) :], data.test_targets_m))
     )
-    execution = replace(job.execution, rules=Rules(FORMAT))
-    job = replace(job, samples=samples, test_samples=test_samples, execution=execution)
+    execution = replace(job.execution, rules=max(job.execution.rules, Rules.before("has_related_groups")))
+    job = replace(job, samples=samples, test_samples=test_samples, execution=execution, _kept={})
     return replace(run, job=job, is_of_judge=True, is_brief=False)
 
 
@@ -115,6 +133,30 @@ def find_shift(odds_k: np.ndarray, least_rate: float) -> float:
     if measure_excess(0) >= 0:
         return 0.0
     return MOST_SHIFT if measure_excess(MOST_SHIFT) <= 0 else brentq(measure_excess, 0, MOST_SHIFT)
+
+
+def beats_chance(record: SampleRecord, outputs_mC: Tensor, is_tested_m: np.ndarray) -> bool:
+    """Return whether held-out outputs rank the samples of each class above the others, clearly and by a useful margin.
+    Unlike an accuracy, this also sees rare classes. A scene counts once."""
+    places_k = np.flatnonzero(is_tested_m)
+    places_k = places_k[np.unique(load_related(record.run.job).group_m[places_k], return_index=True)[1]]
+    k, labels_k = len(places_k), record.labels_m[places_k]
+    ranks_k = rankdata(outputs_mC[places_k].log_softmax(1).numpy(), axis=0)[np.arange(k), labels_k]
+    _, class_k, size_K = np.unique(labels_k, return_inverse=True, return_counts=True)
+    if len(size_K) < 2:
+        return False
+    lead_K = (np.bincount(class_k, ranks_k) / size_K - (k + 1) / 2) / (k - size_K)  # the AUROC minus 0.5
+    scores_K = lead_K / np.sqrt((k + 1) / (12 * size_K * (k - size_K)))  # of Mann and Whitney's test
+    score = scores_K.mean() * np.sqrt(len(size_K) - 1)
+    return bool(score > CLEAR_SCORE and np.average(lead_K, weights=size_K) > USEFUL_LEAD)
+
+
+def withhold_verdicts(record: SampleRecord) -> Judgement:
+    """Return a judgement that calls no label wrong, and cannot tell."""
+    m = len(record.ids_m)
+    rule_m = np.where(record.judgement.rule_m == Rule.CHECKED, Rule.CHECKED, Rule.NO_EVIDENCE)
+    probability_m = record.judgement.probability_m
+    return Judgement(np.zeros(m), np.zeros(m, bool), record.labels_m, probability_m, np.zeros(m), True, rule_m=rule_m)
 
 
 def measure_judge(record: SampleRecord, name: str, predicted_m: np.ndarray) -> JudgeResult:

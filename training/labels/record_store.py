@@ -24,8 +24,10 @@ from decentralized.training.labels.label_listing import describe_counts, describ
 from decentralized.training.labels.label_noise import Judgement
 from decentralized.training.labels.misfiled_batches import Batch
 from decentralized.training.labels.pretrained_judge import check_with_network
+from decentralized.training.labels.refit.picked_checks import mark_as_picked
 from decentralized.training.labels.sample_record import TEST, JudgeResult, SampleRecord, WrongCounts
 from decentralized.training.scoring.stage1 import FinishedRun, Stage1
+from decentralized.utils.config.pruning_flags import KnownJudge
 from decentralized.utils.digest import digest_json
 from decentralized.utils.errors import UsageError
 from decentralized.utils.registry import is_published_data
@@ -70,6 +72,7 @@ def store_check(run: Run, check: SampleRecord) -> SampleRecord:
     """Store a label check beside those of other judges, and return the record with it."""
     judgement = vars(check.judgement) | {"batches": list(map(vars, check.judgement.batches))}
     details = {"conflicts": check.conflicts, "margin_m": check.margin_m, "wrong_counts": check.wrong_counts}
+    details |= {"are_checks_picked": check.are_checks_picked, "seen_tests": check.seen_tests}
     ending = name_judge_suffix(run)
     store_parts(run, {f"judgement{ending}": judgement, f"details{ending}": details | {"judge": check.judge}})
     return report_counts(read_record(run, has_old_check=False))
@@ -84,6 +87,8 @@ def report_counts(record: SampleRecord) -> SampleRecord:
 def name_judge_suffix(run: Run) -> str:
     """Return the ending of the stored parts and files that depend on the judge."""
     config = run.config
+    if isinstance(config.check_with, KnownJudge):
+        return f"-{config.check_with.key}"
     return f"-{digest_json([config.check_with, config.has_added_checks])[:8]}" if config.check_with else ""
 
 
@@ -118,7 +123,9 @@ def read_record(run: Run, has_old_check: bool = True) -> SampleRecord:
         margin_m=details["margin_m"],
         wrong_counts=details["wrong_counts"] and WrongCounts(*details["wrong_counts"]),
         has_check=True,
-        judge=JudgeResult(*details["judge"]) if details.get("judge") else None,
+        judge=JudgeResult(str(run.config.check_with), *details["judge"][1:]) if details.get("judge") else None,
+        seen_tests=details.get("seen_tests", 0),
+        run=mark_as_picked(record.run) if details.get("are_checks_picked") else record.run,
     )
     return record if record.judge or run.job.execution.rules.has_own_doubts else legacy.confuse_test_rows(record)
 

@@ -66,10 +66,7 @@ def group_twins(
 ) -> list[np.ndarray]:
     """Return the places of the samples in each group of twins: known copies, and samples with nearly equal features.
     ``copy_group_k``: the group of known copies that each sample is in, or -1."""
-    pairs = [np.zeros((0, 2), int)]
-    for places in list_groups(copy_group_k):
-        pairs.append(np.column_stack([places[:-1], places[1:]]))
-
+    pairs = list_links(copy_group_k)
     smallest_cosine = max(TWIN_COSINE, (1 + degrees_of_freedom / TWIN_DEVIATIONS**2) ** -0.5)
     influential = (leverage_k >= SMALLEST_LEVERAGE).nonzero()[:, 0]
     directions = torch.nn.functional.normalize(whitened_kG[influential]).float()
@@ -77,9 +74,24 @@ def group_twins(
         rows, columns = (directions[start : start + PIECE] @ directions.T > smallest_cosine).nonzero().T
         pairs.append(np.column_stack([influential[start + rows], influential[columns]]))
 
-    first, second = np.concatenate(pairs).T
-    graph = coo_array((np.ones(len(first)), (first, second)), shape=(len(whitened_kG), len(whitened_kG)))
-    return list_groups(connected_components(graph, directed=False)[1])
+    return list_groups(connect_pairs(pairs, len(whitened_kG)))
+
+
+def join_groups(first_m: np.ndarray, second_m: np.ndarray) -> np.ndarray:
+    """Return groups [m] in which samples are together if either grouping links them. -1 stands for no group."""
+    group_m = connect_pairs([*list_links(first_m), *list_links(second_m)], len(first_m))
+    return np.where(np.bincount(group_m)[group_m] > 1, group_m, -1)
+
+
+def list_links(group_k: np.ndarray) -> list[np.ndarray]:
+    """List pairs of places that chain the samples of each group."""
+    return [np.column_stack([places[:-1], places[1:]]) for places in list_groups(group_k)]
+
+
+def connect_pairs(pairs: list[np.ndarray], k: int) -> np.ndarray:
+    """Return the connected component [k] of each sample."""
+    first, second = np.concatenate([np.zeros((0, 2), int), *pairs]).T
+    return connected_components(coo_array((np.ones(len(first)), (first, second)), shape=(k, k)), directed=False)[1]
 
 
 def leave_group_out(whitened_kG: Tensor, weights_k: Tensor, residuals_kC: Tensor) -> Tensor:

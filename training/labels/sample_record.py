@@ -62,13 +62,17 @@ class WrongCounts(NamedTuple):
 
 
 class JudgeResult(NamedTuple):
-    """Hold how well a pretrained judge classifies. ``is_worse``: clearly, than stage 1 on the validation samples."""
+    """Hold how well a pretrained judge classifies. ``is_worse``: clearly, than stage 1 on the validation samples.
+    ``is_blind``: it is no better than chance, and so calls no label wrong. ``vouching``: how many training images
+    nearly equal another, in a format that lets them vouch for each other."""
 
     name: str
     test_accuracy: float
     val_accuracy: float
     stage1_val_accuracy: float
     is_worse: bool
+    is_blind: bool = False
+    vouching: int = 0
 
 
 class RowChange(NamedTuple):
@@ -102,11 +106,18 @@ class SampleRecord:
     old_doubts: Mapping[str, np.ndarray] = field(default_factory=dict)  # what older prunings used instead (legacy.py)
     judge: JudgeResult | None = None  # if --check_with has replaced the run's own model (pretrained_judge.py)
     changes: Mapping[int, RowChange] = field(default_factory=dict)  # by id, for cleaned.csv (row_verdicts.py)
+    seen_tests: int = 0  # test images that show the scene of a training image (related_samples.py)
 
     @property
     def is_train_m(self) -> np.ndarray:
         """Return which rows are training samples."""
         return self.part_m == TRAIN
+
+    @property
+    def are_checks_picked(self) -> bool:
+        """Return whether the check has set the checked samples aside, because they are no random draw."""
+        checks = self.run.job.dataset.checks
+        return checks is not None and checks.are_picked
 
     @property
     def places_m(self) -> np.ndarray:

@@ -53,6 +53,7 @@ from decentralized.training.scoring.scoring_needs import has_room_for_states
 from decentralized.training.setup.build import build
 from decentralized.training.storage import checkpoint
 from decentralized.training.storage.added_checks import separate_added_checks, trust_held_out_labels
+from decentralized.training.storage.known_judges import recognize_judge
 from decentralized.training.storage.resolve import find_pruning_folder, use_model_a
 from decentralized.training.storage.run_folder import find_run_folder
 from decentralized.training.storage.same_run import check_same_run
@@ -223,6 +224,7 @@ def open_finished_run(config: PruningConfig, introduce: Introduce | None = None)
         job = stored.build_job()
         check_same_run(run_dir, job)
     add_simple_models(job, run_dir)
+    config = recognize_judge(config, folder)
     if config.has_added_checks:
         job = trust_held_out_labels(job)
     check_continuation(config, job)

@@ -420,6 +420,25 @@ class FormulaFlags:
 class JudgeWithAddedChecks(str):
     """Name a judge that trusts the validation labels, although stage 1 was trained without ``--checked_labels``."""
 
+    has_added_checks = True
+
+
+class KnownJudge(str):
+    """Name a judge that a run has recognized by its weights (training/storage/known_judges.py)."""
+
+    has_added_checks: bool
+    label: str  # in folders and legends
+    key: str  # of its stored verdicts
+
+    @classmethod
+    def create(cls, name: str, has_added_checks: bool, label: str, key: str) -> KnownJudge:
+        """Return the name with these facts."""
+        judge = cls(name)
+        judge.has_added_checks = has_added_checks
+        judge.label = label
+        judge.key = key
+        return judge
+
 
 if TYPE_CHECKING:
     InOrder = object
@@ -480,11 +499,13 @@ class PruningConfig(
     @property
     def has_added_checks(self) -> bool:
         """Return whether ``--checked_labels val`` was added to a finished run (training/storage/added_checks.py)."""
-        return isinstance(self.check_with, JudgeWithAddedChecks)
+        return getattr(self.check_with, "has_added_checks", False)
 
     @property
     def judge(self) -> str:
         """Return the short name of the judge in folders and legends; empty without one."""
+        if isinstance(self.check_with, KnownJudge):
+            return self.check_with.label
         name = re.sub(r"[^\w.-]", "-", re.split(r"[:/\\]", (self.check_with or "").rstrip("/\\"))[-1])
         return f"{name}+val" if self.has_added_checks else name
 

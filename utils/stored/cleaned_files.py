@@ -20,6 +20,16 @@ def write_cleaned(usual_path: Path, content: bytes) -> Path:
     return path
 
 
+def find_unedited(usual_path: Path) -> Path:
+    """Return the path at which the cleaned data were written last."""
+    path = usual_path
+    number = 1
+    while is_edited(path):
+        number += 1
+        path = usual_path.with_stem(f"{usual_path.stem}_{number}")
+    return path
+
+
 def list_unedited(usual_path: Path) -> list[Path]:
     """Return the cleaned files that are as they were written, and their digests."""
     paths = [

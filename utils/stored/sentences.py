@@ -238,6 +238,8 @@ STILL_IN_WEIGHTS = (
 LABELS_IN_WEIGHTS = "the former labels still act through the weights"
 TOO_FEW_SEEDS = "two seeds are too few to tell"
 NO_VERDICT = "no verdict, because the model of stage 1 is no better than guessing"
+PICKED = "no verdict, because the checked samples that validate and test seem picked, not drawn at random"
+USE_PICKED = "mark these rows train in a column split, and also check a random sample"
 FURTHER_STEPS = "the further steps alone may explain a gain: remove --no-control to measure that"
 ONLY_CONTINUED = "nothing was removed, so no difference is due to the pruning"
 NOTHING_REMOVED = "no sample is measurably harmful or called wrong, so nothing was removed or trained again"
@@ -364,6 +366,8 @@ def describe_verdict(record: Mapping[str, Any], metric: Metric, subject: str = "
     subject = subject or SUBJECTS.get(record["algorithm"]) or f"pruning by {name_pruning(record)}"
     if is_unchanged(record):
         return "\n  ".join([f"{subject}: {NOTHING_REMOVED}", *_describe_missing_evidence(record)])
+    if record.get("has_picked_checks"):
+        return f"{subject}: {PICKED}\n  {USE_PICKED}"
     if record.get("is_guessing") and not record.get("refits"):  # which need no good stage 1
         return f"{subject}: {NO_VERDICT}"
     if training := describe_stage2_training(record):
@@ -523,6 +527,8 @@ def title_comparison(record: Mapping[str, Any]) -> str:
     """Return the title of the figure of a comparison that ``RunFolder.read_comparison`` has read: what was trained, and
     how it compares with random pruning or else with all samples."""
     subject = name_stage2(record)
+    if record.get("has_picked_checks"):
+        return f"{subject}: {PICKED}"
     if record.get("is_guessing"):
         return f"{subject}: {NO_VERDICT}"
     if has_too_few_seeds(record):

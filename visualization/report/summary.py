@@ -209,7 +209,7 @@ def _describe_pruning(record: Mapping[str, Any]) -> Text | None:
     heading, *details = (line.strip() for line in re.sub(r"-(?=\d)(?<!\w-)", "−", verdict).splitlines())
     if cost := sentences.describe_growing_cost(record, record["ratio"]):
         details.append(cost)
-    kind = "unknown" if record.get("is_guessing") else _judge_pruning(record)
+    kind = "unknown" if record.get("is_guessing") or record.get("has_picked_checks") else _judge_pruning(record)
     return Text(capitalize(heading), kind, details=details)
 
 

@@ -1,16 +1,18 @@
 """Checked samples that are no random draw are noticed, and wrong labels are not taken for that."""
 
+import numpy as np
 import pandas as pd
 import pytest
 import torch
 from torch.nn.functional import one_hot
 
+import decentralized as dl
 from decentralized import main_pruned
 from decentralized.training.labels.refit.checked_correction import find_unjudged
 from decentralized.training.labels.refit.checked_draw import find_strays, weigh_checked
 from decentralized.utils.stored.run_files import read_sources
-from tests.command import refused
-from tests.data.checked.cheap_tables import FLAGS, make_animals
+from tests.command import prune, refused, train
+from tests.data.checked.cheap_tables import FLAGS, find_rows, make_animals
 
 
 def repeat_classes(*counts):
@@ -43,11 +45,83 @@ def test_a_skipped_class_is_spared_and_a_fallback_is_refuted(as_cheap_label, is_
 
 def test_only_samples_of_another_kind_are_strays():
     torch.manual_seed(0)
-    train, checked = (6 * one_hot(repeat_classes(*counts), 8) for counts in ((300, 300, 300, 200), (50, 50, 50)))
-    train, checked = train + torch.randn(1100, 8), checked + torch.randn(150, 8)
-    strays = find_strays(train, checked, torch.arange(150))
+    cheap, checked = (6 * one_hot(repeat_classes(*counts), 8) for counts in ((300, 300, 300, 200), (50, 50, 50)))
+    cheap, checked = cheap + torch.randn(1100, 8), checked + torch.randn(150, 8)
+    strays = find_strays(cheap, checked, torch.arange(150))
     assert len(strays) > 150 and (strays >= 900).float().mean() > 0.9
-    assert not len(find_strays(train[:900], checked, torch.arange(150)))
+    assert not len(find_strays(cheap[:900], checked, torch.arange(150)))
+
+
+def write_rare_class(folder, choose):
+    """Write a table with 12 % positives and 8 % flips. ``choose`` picks the checked rows. Return flags and truth."""
+    generator = np.random.default_rng(0)
+    true = (generator.random(1500) < 0.12).astype(int)
+    table = pd.DataFrame({"x": generator.normal(size=1500) + 2 * true, "y": generator.normal(size=1500)})
+    table["label"] = true ^ (generator.random(1500) < 0.08)
+    is_checked = table.index.isin(choose(table.assign(true=true, fit=(table.x - 1) * (2 * table.label - 1))).index)
+    table.assign(checked=np.where(is_checked, true.astype(str), "")).to_csv(folder / "t.csv", index=False)
+    return ["--dataset_path", folder / "t.csv", "--checked_labels", "checked", *FLAGS, "--max_train", 1500], true
+
+
+def count_wrong(table, true):
+    unchecked = table[table.part == "train"]
+    return [(unchecked[name].astype(int) != true[find_rows(unchecked.source)]).sum() for name in ("label", "suggested")]
+
+
+def test_balanced_checks_of_a_rare_class_are_weighted_in_the_correction(tmp_path):
+    flags, true = write_rare_class(tmp_path, lambda table: table.groupby("true").head(100))
+    table = dl.open(train(tmp_path, *flags).parent).check_labels(quiet=True)
+    before, after = count_wrong(table, true)
+    unchecked = table[table.part == "train"]
+    positive = unchecked.probability.where(unchecked.label.astype(int) == 1, 1 - unchecked.probability)
+    assert after < before and positive.mean() < 0.2  # a refit without weights expects half of the rows to be positive
+
+
+@pytest.mark.fast_cases(2)
+@pytest.mark.parametrize("choose, is_picked", [
+    (lambda table: table.nsmallest(240, "fit"), True),
+    (lambda table: table.head(240), False),
+    (lambda table: table.nlargest(240, "fit"), True),
+    (lambda table: table[table.label == 1].head(120), True),
+    (lambda table: table.groupby("label").head(120), False),
+])  # fmt: skip
+def test_picked_rows_get_no_verdict_and_spoil_no_labels(choose, is_picked, tmp_path, capsys):
+    flags, true = write_rare_class(tmp_path, choose)
+    run = prune(tmp_path, *flags, "--wrong_labels", "relabel", "--no-control")
+    output = capsys.readouterr().out
+    assert ("seem picked" in output) == is_picked
+    before, after = count_wrong(pd.read_csv(run / "label_check.csv"), true)
+    assert after <= before
+    if is_picked:
+        sheet = pd.read_csv(run / "to_check.csv")
+        assert set(sheet.split[sheet.checked.notna()]) == {"train"} and set(sheet.split) == {"train", "val", "test"}
+        assert "better than" not in output and not list(run.glob("refit_*"))
+
+
+def test_a_pruning_gets_no_verdict_from_picked_rows(tmp_path, capsys):
+    flags, _ = write_rare_class(tmp_path, lambda table: table.nsmallest(240, "fit"))
+    prune(tmp_path, *flags, "--pruning_algorithm", "random", "--train_ratio", 0.5, "--rules", 16)
+    assert "no verdict, because the checked samples" in capsys.readouterr().out
+
+
+@pytest.mark.slow
+def test_memorized_training_labels_do_not_accuse_a_random_draw(tmp_path, capsys):
+    generator = np.random.default_rng(0)
+    table = pd.DataFrame(generator.normal(size=(500, 200))).add_prefix("x")
+    table = table.assign(label=generator.integers(3, size=500))
+    table.assign(checked=table.label.where(table.index < 200)).to_csv(tmp_path / "t.csv", index=False)
+    flags = "--dataset_path", tmp_path / "t.csv", "--checked_labels", "checked", *FLAGS, "--epochs", 30
+    prune(tmp_path, *flags, "--pruning_algorithm", "random", "--train_ratio", 0.5)
+    assert "seem picked" not in capsys.readouterr().out
+
+
+def test_a_class_of_checked_rows_alone_is_named_with_the_way_to_leave_them_out(tmp_path, capsys):
+    table, true = make_animals(200)
+    table.assign(checked=np.select([table.index < 15, table.index < 80], ["delete", true], "")).to_csv(
+        tmp_path / "t.csv", index=False
+    )
+    train(tmp_path, "--dataset_path", tmp_path / "t.csv", "--checked_labels", "checked", *FLAGS)
+    assert "the class delete; to remove samples instead, write yes in the column leave_out" in capsys.readouterr().err
 
 
 @pytest.mark.slow

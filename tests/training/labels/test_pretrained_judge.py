@@ -24,6 +24,7 @@ from tests.command import arguments, load, prune, read_files, refused, train
 from tests.gpu.stand_in import stand_in
 from tests.networks.test_published_networks import publish
 from tests.own_process import in_own_process
+from tests.training.labels.made_up_judge import JUDGE, count_wrong_labels, use_made_up_judge, write_scenes
 
 COLOURS = ("red", "green", "blue")
 
@@ -104,14 +105,40 @@ def test_one_image_of_another_size_does_not_enlarge_all(photos, tmp_path):
     assert judge_features.read_full_images(config, load_data(config)).inputs_n.shape[2:] == (100, 100)
 
 
+@pytest.mark.parametrize("checks", [(), ("--checked_labels", "val")])
+def test_a_judge_at_chance_changes_nothing(checks, tmp_path, monkeypatch, capsys):
+    use_made_up_judge(monkeypatch, signal=0)
+    run = prune(tmp_path, *write_scenes(tmp_path / "photos"), *JUDGE, *checks, "--wrong_labels", "relabel")
+    cleaned = pd.read_csv(run / "cleaned.csv")
+    assert cleaned.corrected_label.equals(cleaned.label) and not list(run.glob("stage2*"))
+    assert "no better than chance, so it changes none" in capsys.readouterr().out
+
+
 @pytest.mark.slow
-def test_a_blind_judge_is_named_and_a_drawn_validation_set_is_not_trusted(photos, tmp_path, monkeypatch, capsys):
-    noise = torch.randn(300, 4, generator=torch.Generator().manual_seed(0))
-    monkeypatch.setattr(pretrained_judge, "compute_features", lambda *_: noise)
-    stage = train(tmp_path, "--dataset_path", photos[1] / "train", "--image_size", 8, "--val_fraction", 0.3)
-    words = [stage, "--check_with", "hf:blind", "--no-plots"]
+def test_a_weak_judge_is_named_and_a_drawn_validation_set_is_not_trusted(photos, tmp_path, monkeypatch, capsys):
+    def see_a_little(job, _):
+        labels = torch.cat([job.dataset.targets_n[torch.cat([job.train_ids, job.val_ids])], job.dataset.test_targets_m])
+        return 0.7 * torch.eye(3)[labels] + torch.randn(len(labels), 3, generator=torch.Generator().manual_seed(0))
+
+    use_made_up_judge(monkeypatch)
+    monkeypatch.setattr(pretrained_judge, "compute_features", see_a_little)
+    flags = "--image_size 8 --val_fraction 0.3 --epochs 8 --partition iid".split()
+    stage = train(tmp_path, "--dataset_path", photos[1] / "train", *flags)
+    words = [stage, *JUDGE, "--no-plots"]
     assert check_labels.main(words) == 0 and "clearly worse than stage 1" in capsys.readouterr().out
     assert "drew its validation samples" in refused(capsys, check_labels.main([*words, "--checked_labels", "val"]))
+
+
+@pytest.mark.fast_cases(1)
+@pytest.mark.parametrize("checks", [("--checked_labels", "val"), ()])
+def test_no_test_label_bears_on_the_verdicts_of_training_labels(checks, tmp_path, monkeypatch):
+    use_made_up_judge(monkeypatch)
+    verdicts = []
+    for shift in 0, 1:
+        stage = train(tmp_path, *write_scenes(tmp_path / f"photos{shift}", test_shift=shift), *checks, name=str(shift))
+        table = dl.open(stage.parent).check_labels(check_with=JUDGE[1], quiet=True)
+        verdicts.append(table[table.part == "train"].set_index("source")[["suggested", "probability"]].sort_index())
+    pd.testing.assert_frame_equal(*verdicts, check_exact=True)
 
 
 @pytest.mark.slow
@@ -133,11 +160,6 @@ def test_a_team_is_told_why_it_has_no_judge(capsys):
     assert "images of all owners" in refused(capsys, run_team(["prune", "team.json", "--check_with", "hf:any"]))
 
 
-def count_wrong_labels(run):
-    cleaned = pd.read_csv(run / "cleaned.csv")
-    return (cleaned.corrected_label != cleaned.source.str.extract(r"([a-z]+)_\d")[0]).sum()
-
-
 @pytest.mark.slow
 def test_a_network_of_timm_judges_the_shuffled_list_of_several_owners(photos, tmp_path, monkeypatch):
     load_model = judge_features.load_model
@@ -145,6 +167,7 @@ def test_a_network_of_timm_judges_the_shuffled_list_of_several_owners(photos, tm
     def load_without_download(*given, **_):
         model = load_model(*given, seed=0)
         model.pixels = (0.5,) * 3, (0.5,) * 3
+        model.published = {"digest": "random"}
         return model
 
     monkeypatch.setattr(judge_features, "load_model", load_without_download)

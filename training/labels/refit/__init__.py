@@ -4,4 +4,5 @@
     checked_judgement.py    the same for a run; layer_inputs.py reads and replaces its last layer
     further_evidence.py     which of its changes are made, where the checked samples lack cheap labels
     checked_draw.py         whether the checked samples are a random draw, and which images resemble none of them
+    picked_checks.py        whether a person has picked them, so that nothing may be learned from them
 """

@@ -59,6 +59,18 @@ def weigh_checked(cheap_n: Tensor, checked_v: Tensor, signs_nC: Tensor, signs_vC
     return (v * shares_K / checked_K)[class_v].float()
 
 
+def is_balanced_by_cheap_labels(cheap_v: Tensor, checked_v: Tensor) -> bool:
+    """Return whether the cheap labels of the checked samples have equal shares, and their true classes clearly not."""
+    classes_K = torch.cat([cheap_v, checked_v]).unique()
+    if len(classes_K) < 2:
+        return False
+    cheap_chance, checked_chance = (
+        scipy.stats.chisquare((labels_v[:, None] == classes_K).sum(0).numpy()).pvalue
+        for labels_v in (cheap_v, checked_v)
+    )
+    return bool(checked_chance < 10 * CHANCE < cheap_chance)
+
+
 def find_strays(features_nF: Tensor, features_vF: Tensor, group_v: Tensor) -> Tensor:
     """Return the places of the samples that resemble no checked one, the oddest first.
 

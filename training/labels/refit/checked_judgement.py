@@ -23,12 +23,13 @@ from decentralized.training.labels.checked_run import CheckedRun
 from decentralized.training.labels.label_noise import TINY, Judgement
 from decentralized.training.labels.memorization import remove_memorization
 from decentralized.training.labels.refit.checked_correction import DRAWS, apply_layer, correct_labels, find_unjudged
-from decentralized.training.labels.refit.checked_draw import find_strays, weigh_checked
+from decentralized.training.labels.refit.checked_draw import find_strays, is_balanced_by_cheap_labels, weigh_checked
 from decentralized.training.labels.refit.further_evidence import limit_changes
 from decentralized.training.labels.refit.layer_inputs import NoLastLayer, read_features, read_layer
 from decentralized.training.labels.sample_record import Rule, WrongCounts
 
 FEWEST_TO_REFIT = 10  # validation samples
+FEWEST_SCENES = 20  # without a checked frame, from which a regression is fitted to these alone
 
 
 class Refitted(NamedTuple):
@@ -41,8 +42,9 @@ class Refitted(NamedTuple):
 
 
 def can_refit(job: Job) -> bool:
-    """Return whether a run has enough checked validation samples to learn from."""
-    return job.dataset.checks is not None and len(job.val_ids) >= FEWEST_TO_REFIT
+    """Return whether a run has enough checked validation samples to learn from, which were not picked."""
+    checks = job.dataset.checks
+    return checks is not None and not checks.are_picked and len(job.val_ids) >= FEWEST_TO_REFIT
 
 
 def find_checked(job: Job, ids_n: Tensor) -> np.ndarray:
@@ -62,10 +64,13 @@ def find_spared(job: Job) -> Tensor:
 def weigh_validation(job: Job, labels_k: Tensor, logits_kC: Tensor, logits_vC: Tensor) -> Tensor | None:
     """Return weights [v] if the validation samples have other class shares than these training samples."""
     cheap_v = list_cheap_labels(job)
+    checked_v = job.dataset.targets_n[job.val_ids]
     signs_kC, signs_vC = logits_kC.softmax(1), logits_vC.softmax(1)
     if (cheap_v >= 0).all():
+        if job.execution.rules.has_random_checks_only and is_balanced_by_cheap_labels(cheap_v, checked_v):
+            return None  # such a draw does not change how likely a given cheap label is wrong
         signs_kC, signs_vC = (torch.nn.functional.one_hot(cheap, logits_kC.shape[1]) for cheap in (labels_k, cheap_v))
-    return weigh_checked(labels_k, job.dataset.targets_n[job.val_ids], signs_kC, signs_vC)
+    return weigh_checked(labels_k, checked_v, signs_kC, signs_vC)
 
 
 def list_strays(job: Job, features_mF: Tensor, places_k: Tensor) -> list[int]:
@@ -102,8 +107,29 @@ def judge_by_checked(
     n, v = len(run.job.train_ids), len(run.job.val_ids)
     layer_CA, features_mF = read_last_layer(run, outputs_SmC[-1])
     fair_nC = forget_own_labels(outputs_SmC[:, : n + v], labels_m[: n + v], is_trained_m[: n + v])[:n]
+    if model_outputs.find_scenes(run) is not None:
+        run, left_out_mC, layer_CA = solve_without_checked_scenes(run)
+        fair_nC = left_out_mC[:n].float()
     refitted = judge_by_refit(run, layer_CA, features_mF, fair_nC, labels_m, judge_unchecked)
     return refitted.judgement, refitted.wrong_counts
+
+
+def solve_without_checked_scenes(run: CheckedRun) -> tuple[CheckedRun, Tensor, Tensor]:
+    """Fit a ridge regression to the training images. Return the run whose folds keep scenes whole, the left-out outputs
+    [m, C], and the layer [C, A].
+
+    A checked image shows how the regression does on new scenes only if that has seen no other frame of it."""
+    job, data = run.job, run.job.dataset
+    n, v = len(job.train_ids), len(job.val_ids)
+    is_fitted_m = np.arange(n + v + len(data.test_targets_m)) < n
+    if (scenes := model_outputs.find_scenes(run)) is not None:
+        is_apart_m = is_fitted_m & ~np.isin(scenes.group_m, scenes.group_m[n : n + v])
+        if len(np.unique(scenes.group_m[is_apart_m])) >= FEWEST_SCENES:
+            is_fitted_m = is_apart_m
+        group_n = torch.zeros_like(data.targets_n)
+        group_n[torch.cat([job.train_ids, job.val_ids])] = torch.from_numpy(scenes.group_m[: n + v])
+        run = dataclasses.replace(run, job=dataclasses.replace(job, dataset=dataclasses.replace(data, group_n=group_n)))
+    return run, *model_outputs.solve_leaving_out(job, trust_m=is_fitted_m)
 
 
 def judge_by_refit(
@@ -186,8 +212,12 @@ def forget_own_labels(outputs_SmC: np.ndarray, labels_m: np.ndarray, is_trained_
 
 def list_cheap_labels(job: Job) -> Tensor:
     """Return the cheap labels [v] that show how the training labels err: none once these have been changed."""
-    is_changed = job.config.corrections or job.config.new_labels or job.corruption.get("flipped")
-    return torch.full_like(job.val_ids, -1) if is_changed else read_cheap_labels(job)
+    return torch.full_like(job.val_ids, -1) if has_changed_labels(job) else read_cheap_labels(job)
+
+
+def has_changed_labels(job: Job) -> bool:
+    """Return whether the training labels are no longer the cheap ones."""
+    return bool(job.config.corrections or job.config.new_labels or job.corruption.get("flipped"))
 
 
 def read_cheap_labels(job: Job) -> Tensor:

@@ -48,13 +48,14 @@ class UserData:
 
     @cached_property
     def checked_parts(self) -> dict[str, str]:
-        """Return the part of each checked sample, by its source."""
+        """Return the part of each checked sample, by its source. Picked ones belong to the training."""
         data = self.job.dataset
         if data.checks is None:
             return {}
         parts = {source: "train" for source in self.sources if source in data.checks.cheap_labels}
         parts |= {data.sources[i]: "val" for i in self.job.val_ids.tolist()}
-        return parts | dict.fromkeys(data.test_sources, "test")
+        parts |= dict.fromkeys(data.test_sources, "test")
+        return dict.fromkeys(parts, "train") if data.checks.are_picked else parts
 
     @cached_property
     def labels(self) -> dict[str, str]:
