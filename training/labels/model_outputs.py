@@ -123,11 +123,10 @@ def solve_leaving_out(
     merged_mF = None
     has_named_groups = False
     if job.execution.rules.has_related_groups:
-        group_m = join_groups(group_m, load_related(job).group_m[: len(group_m)])
+        related = load_related(job)
+        group_m, has_named_groups = join_groups(group_m, related.group_m[: len(group_m)]), related.has_named_groups
         if job.dataset.pictures:
             merged_mF, factor_m = merge_frames(job, factor_m.double())
-        else:
-            has_named_groups = job.dataset.group_n is not None
 
     def read_pieces() -> Iterator[tuple[Tensor, Tensor, Tensor]]:
         done = 0

@@ -9,7 +9,11 @@ import torch
 
 import decentralized as dl
 from decentralized import check_labels
+from decentralized.training.labels.related_samples import read_named_groups
 from decentralized.training.labels.similar_images import group_similar_images
+from decentralized.training.setup.build import build
+from decentralized.utils.args import Config
+from decentralized.utils.config.parser import make_config
 from tests.command import train
 from tests.training.labels.made_up_judge import (
     JUDGE,
@@ -85,3 +89,13 @@ def test_the_rows_of_a_named_group_are_left_out_together(tmp_path):
     unnamed = train(tmp_path, *flags, "--ignore_columns", "person", name="unnamed")
     suspects = [dl.open(run.parent).check_labels().attrs["suspects"] for run in (named, unnamed)]
     assert suspects[0] == 60 and suspects[1] < 30
+
+
+@pytest.mark.parametrize("owners, is_named", [(30, True), (3, False)])
+def test_the_small_owners_of_a_manifest_are_groups(owners, is_named, tmp_path):
+    folder = write_scenes(tmp_path / "photos", frames=2)[1]
+    files = sorted(path.relative_to(folder) for path in folder.rglob("*.png"))
+    rows = [(file, file.parts[1], file.parts[0], f"p{k % owners}") for k, file in enumerate(files)]
+    pd.DataFrame(rows, columns=["file", "labels", "split", "group"]).to_csv(folder / "manifest.csv", index=False)
+    job = build(make_config(Config, {"dataset_path": str(folder), "model": "linear", "num_workers": 2, "quiet": True}))
+    assert len(set(read_named_groups(job)) - {-1}) == (owners if is_named else 0)
