@@ -8,6 +8,7 @@ from typing import Any
 from scipy.stats import fisher_exact
 
 from decentralized.training.core.judge_features import choose_training_side
+from decentralized.training.labels.label_listing import has_seen_tests
 from decentralized.training.labels.pretrained_judge import CHANCE
 from decentralized.training.labels.record_store import Run
 from decentralized.training.labels.sample_record import SampleRecord
@@ -17,36 +18,57 @@ from decentralized.utils.config.fields import select_group
 from decentralized.utils.process.shell_words import quote_word
 from decentralized.utils.stored.cleaned_files import find_unedited
 from decentralized.utils.stored.folder_reader import RunFolder
+from decentralized.utils.stored.later_model import locate_new_model
+from decentralized.utils.stored.sentences import is_unchanged
 
 # With these, a new run has the same samples in the same parts.
-SAME_SAMPLES = ("checked_labels", "val_fraction", "max_train", "seed", "num_workers", "device", "results_dir")
+SAME_SAMPLES = "checked_labels image_fit val_fraction max_train seed num_workers device results_dir".split()
 
 
 def advise_judge_network(run: Run, check: SampleRecord, comparison: dict[str, Any] | None = None) -> list[str]:
-    """Return the commands that lead to that network's predictions, or no line. ``comparison``: of the new model."""
-    judge, tests = check.judge, len(run.job.dataset.test_targets_m)
+    """Return the commands that lead to the best model's predictions. ``comparison``: of the new model."""
+    judge = check.judge
     if judge is None or judge.is_blind or check.are_checks_picked:
         return []
-    accuracy = ((comparison.get("refits") or comparison)["stage2"] if comparison else run.summary)["test_accuracy"]
-    right, judge_right = round(accuracy * tests), round(judge.test_accuracy * tests)
-    if fisher_exact([[judge_right, tests - judge_right], [right, tests - right]], "greater").pvalue >= CHANCE:
-        return []
+    reason = compare_with_model(run, check, comparison)
+    if not reason:
+        model = locate_new_model(run.folder, comparison) if comparison and not is_unchanged(comparison) else run.run_dir
+        return [f"to predict: {format_prediction(model)}"]
     name = name_new_run(run)
     flags = list_data_flags(run) | {"model": judge.name, "protocol": "ridge", "run_name": name}
     flags |= {"corrections": find_unedited(RunFolder(run.folder).cleaned_path)}
     if side := choose_training_side(judge.name):
         flags["image_size"] = side
     return [
-        f"the judge is clearly better than the model ({100 * judge.test_accuracy:.1f} against {100 * accuracy:.1f} %). "
-        "To train its network on the corrected labels, and to predict with it:",
+        f"{reason}. To train its network on the corrected labels, and to predict with it:",
         f"  python -m decentralized train {' '.join(format_flag(*flag) for flag in flags.items())}",
-        f"  python -m decentralized predict {quote_word(Path(run.config.results_dir, name))} FILES",
+        f"  {format_prediction(Path(run.config.results_dir, name))}",
     ]
+
+
+def compare_with_model(run: Run, check: SampleRecord, comparison: dict[str, Any] | None) -> str:
+    """Return why the judge's network may be the better model, or nothing."""
+    assert check.judge is not None
+    tests, judge_accuracy = len(run.job.dataset.test_targets_m), check.judge.test_accuracy
+    accuracy = ((comparison.get("refits") or comparison)["stage2"] if comparison else run.summary)["test_accuracy"]
+    right, judge_right = round(accuracy * tests), round(judge_accuracy * tests)
+    if fisher_exact([[judge_right, tests - judge_right], [right, tests - right]], "greater").pvalue < CHANCE:
+        return f"the judge is clearly better than the model ({100 * judge_accuracy:.1f} against {100 * accuracy:.1f} %)"
+    if has_seen_tests(check):
+        return "the model has trained on the scenes of the test, so the judge may well be better on new ones"
+    return ""
+
+
+def format_prediction(model: Path) -> str:
+    """Return the command that applies a model."""
+    return f"python -m decentralized predict {quote_word(model)} FILES"
 
 
 def name_new_run(run: Run) -> str:
     """Return a name that no run has."""
-    first_name = name = f"{RunFolder(run.folder.resolve()).unpruned.path.name}_by_{run.config.judge}"
+    folder = RunFolder(run.folder.resolve()).unpruned
+    own_name = f"{folder.path.parent.name}_{folder.path.name}" if folder.is_seed else folder.path.name
+    first_name = name = f"{own_name}_by_{run.config.judge}"
     number = 1
     while Path(run.config.results_dir, name).exists():
         number += 1

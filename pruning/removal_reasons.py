@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import contextlib
+import re
 from dataclasses import replace
+from pathlib import Path
 from typing import Any
 
 from decentralized.former_names import forward_names
@@ -44,15 +46,24 @@ def publish_record(run: Run, record: SampleRecord) -> list[str]:
 
 def keep_judged_labels(run: Run, record: SampleRecord) -> None:
     """Copy cleaned.csv if it has the labels of a judge, and another check is about to replace them."""
-    earlier = read_parts(run).get("cleaned", {}).get("judge", "")
+    usual_path = RunFolder(run.folder).cleaned_path
+    path = find_unedited(usual_path)
+    stored = read_parts(run).get("cleaned")
+    earlier = stored["judge"] if stored else read_named_judge(run, path)
     judge = run.config.judge if record.judge and not record.judge.is_blind else ""
     if judge == earlier:
         return
-    usual_path = RunFolder(run.folder).cleaned_path
-    if earlier and (path := find_unedited(usual_path)).is_file():
+    if earlier and path.is_file():
         copy = write_cleaned(usual_path.with_stem(f"{usual_path.stem}_by_{earlier}"), path.read_bytes())
         say(f"{path.name} now follows this command's check; the labels of the judge {earlier} stay in {copy}")
     store_parts(run, {"cleaned": {"judge": judge}})
+
+
+def read_named_judge(run: Run, cleaned_path: Path) -> str:
+    """Return the judge that the reasons in a cleaned.csv of an older version name, or nothing."""
+    has_file = run.job.dataset.pictures and cleaned_path.is_file()
+    named = has_file and re.search(r"\(judge: ((?:hf|timm):.*?)\)", cleaned_path.read_text(encoding="utf-8"))
+    return replace(run.config, check_with=named[1]).judge if named else ""
 
 
 def add_last_removals(run: Run, record: SampleRecord) -> SampleRecord:

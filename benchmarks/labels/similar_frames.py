@@ -55,7 +55,7 @@ PENALTIES = (0.001, 0.01)  # scikit-learn's C
 class Options(OwnOptions):
     cifar: str = option("", "folder with cifar10.npz")
     judges: tuple[str, ...] = option(JUDGES, "pretrained networks")
-    seed: int = option(71, "of the images")
+    seed: int = option(72, "of the images")
     draws: int = option(4, "of the wrong labels; the rivals get the first")
     results_dir: str = option("results/benchmarks/similar_frames", "folder of the runs")
 

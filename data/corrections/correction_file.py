@@ -52,12 +52,13 @@ class CorrectionRow:
 @dataclass(frozen=True)
 class CorrectionFile:
     """The rows of a file. ``separator``: of its columns; '' in a file that has types of its own. ``is_of_check``:
-    a label check has written it, with a row for every sample."""
+    a label check has written it, with a row for every sample. ``is_cleaned``: it is a cleaned.csv."""
 
     path: str
     rows: list[CorrectionRow]
     separator: str
     is_of_check: bool = False
+    is_cleaned: bool = False
 
 
 def read_corrections(path: str) -> CorrectionFile:
@@ -86,4 +87,4 @@ def read_corrections(path: str) -> CorrectionFile:
         is_checked, is_removed = (is_cleaned and spell_category(cells.get(name, "")) in YES for name in MARKS)
         words = {name: cells.get(name, "") for name in COLUMNS}
         rows.append(CorrectionRow(line, **words, is_checked=is_checked, is_removed=is_removed))
-    return CorrectionFile(path, rows, table.separator, is_of_check=is_cleaned or "probability" in names)
+    return CorrectionFile(path, rows, table.separator, is_cleaned or "probability" in names, is_cleaned)

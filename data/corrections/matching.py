@@ -85,7 +85,10 @@ def match_corrections(file: CorrectionFile, data: Arrays) -> Corrections:
         if left_by_sheet.find(row.source):
             continue
         try:
-            places = select_by_label(row, samples.find(row), old_labels_s, reader)
+            places = samples.find(row)
+            if is_checked_since(row, file, data, samples.sources.names[places[0]], old_labels_s[places[0]], reader):
+                continue
+            places = select_by_label(row, places, old_labels_s, reader)
             place = places[0]
             num_moved += samples.has_moved(row, places)
             label = old_labels_s[place] if row.is_left_out else reader.read_new_label(row, old_labels_s[place])
@@ -110,6 +113,16 @@ def match_corrections(file: CorrectionFile, data: Arrays) -> Corrections:
     for caveat in list_caveats(file, data, num_moved, changed_tests):
         warnings.warn(f"--corrections {file.path}: {caveat}", stacklevel=2)
     return corrections
+
+
+def is_checked_since(
+    row: CorrectionRow, file: CorrectionFile, data: Arrays, source: str, label: np.ndarray, reader: LabelReader
+) -> bool:
+    """Return whether a person has checked a sample since a model made this row's suggestion. The person wins."""
+    cheap_label = data.checks.cheap_labels.get(source) if data.checks else None
+    if not file.is_of_check or row.is_left_out or not cheap_label or not NameIndex([cheap_label]).find(row.original):
+        return False
+    return not row.is_checked if file.is_cleaned else not reader.has_label(row, label)
 
 
 def select_by_label(row: CorrectionRow, places: list[int], labels_s: np.ndarray, reader: LabelReader) -> list[int]:

@@ -17,6 +17,7 @@ import torch
 
 from decentralized.networks import find_head
 from decentralized.networks.architectures import hub_wrappers
+from decentralized.networks.architectures.hub_encoders import PooledImageClassifier
 from decentralized.networks.architectures.hugging_face import describe_network, get_maker
 from decentralized.training.exporting.draft import open_draft
 from decentralized.training.exporting.model_notes import describe_outputs
@@ -41,6 +42,8 @@ def export_folder(trained: TrainedModel, path: Path, is_adapter: bool) -> None:
     """Write the folder, in the place of an empty one or of an earlier export."""
     if describe_network(trained.network) is None:
         raise UsageError("only networks of --model hf:NAME become folders: export to a file that ends in .onnx.")
+    if isinstance(trained.network, PooledImageClassifier):
+        raise UsageError("transformers has no classifier for this encoder: export to a file that ends in .onnx.")
     if is_adapter and not list_lora_layers(trained.network):
         raise UsageError("the run has no adapter, which needs --trainable lora: export the whole network.")
     check_replaceable(path)

@@ -203,13 +203,13 @@ def judge_by_outputs(record: SampleRecord, rule: Rule, outputs_SmC: np.ndarray) 
         judgement = restore_unit(judgement, data.task, targets_m)
     else:
         group_m = list_groups(record)
-        scenes = model_outputs.find_scenes(run)
+        scene_m = model_outputs.list_repeats(run)
         judge_one_class = partial(
             judge_classes,
             has_batches=job.execution.rules.has_misfiled_labels,
             others=run.others,
             has_quick_calibration=job.execution.rules.has_quick_calibration,
-            scene_m=None if scenes is None else scenes.scene_m[: len(labels_m)],
+            scene_m=None if scene_m is None else scene_m[: len(labels_m)],
         )
         judge = judge_one_class if data.task.one_class else judge_findings
         judgement = judge(outputs_SmC, labels_m, is_trained_m, group_m, read_rows(job, has_test))

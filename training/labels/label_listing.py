@@ -145,7 +145,7 @@ def describe_verdict(check: SampleRecord) -> str:
     found, m = check.judgement, len(check.ids_m)
     estimate = found.expected_m.sum()
     if check.judge and check.judge.is_blind:
-        return "the judge predicts these labels no better than chance, so it changes none"
+        return "on these samples the judge is not clearly better than chance, so it changes no label"
     if can_refit(check.run.job):
         unchecked = int((~find_checked(check.run.job, check.run.job.train_ids)).sum())
         share = estimate / max(1, unchecked)
@@ -300,13 +300,18 @@ def list_caveats(record: SampleRecord) -> list[str]:
         )
     if record.judge and record.judge.is_blind:
         return [*filter(None, lines), "warning: the judge is at chance level: choose another, or omit --check_with"]
-    tests = len(record.run.job.dataset.test_targets_m)
-    if record.seen_tests > FEW_SIMILAR * tests:
+    if has_seen_tests(record):
+        tests = len(record.run.job.dataset.test_targets_m)
         lines.append(
             f"warning: {record.seen_tests:,} of {tests:,} test images nearly equal a training image, so the test "
-            "accuracy is too good for new scenes: put each whole burst into train/ or test/"
+            "accuracy is too good for new scenes: make folders train/ and test/, and keep each burst in one of them"
         )
     return list(filter(None, [*lines, *list_judge_caveats(record), describe_weakness(record)]))
+
+
+def has_seen_tests(record: SampleRecord) -> bool:
+    """Return whether more test images show the scene of a training image than look-alikes explain."""
+    return record.seen_tests > FEW_SIMILAR * len(record.run.job.dataset.test_targets_m)
 
 
 def list_judge_caveats(record: SampleRecord) -> list[str]:
@@ -363,7 +368,8 @@ def describe_check(check: SampleRecord) -> list[str]:
         lines.append(f"the model recognizes few samples of {names}: such a label is called wrong only where that is "
                      "nearly certain")  # fmt: skip
     if unused := len(job.dataset.targets_n) - int((check.part_m != TEST).sum()):
-        lines.append(f"{unused:,} samples that the run did not use are not checked")
+        verb = "is" if unused == 1 else "are"
+        lines.append(f"{count_noun(unused, 'sample')} that the run did not use {verb} not checked")
     is_flipped_m = np.isin(check.ids_m, job.corruption.get("flipped", [])) & (check.part_m != TEST)
     if is_flipped_m.any() and not job.config.new_labels:
         detected = measure_detection(np.argsort(check.order_m), is_flipped_m)

@@ -31,6 +31,7 @@ from decentralized.workers.evaluation import compute_outputs
 COPIES = 5  # of all outputs, at most, while labels are judged
 SHARE_OF_MEMORY = 0.6
 PIECE = 8192  # samples whose features are in float64 at once
+FEWEST_GROUPS = 50  # from which one row of each tells how often labels are wrong
 SMALL_PENALTY, PENALTY_STEP = 0.01, 3
 
 
@@ -69,6 +70,16 @@ def find_scenes(run: CheckedRun) -> Related | None:
     """Return the similar images of a run, if its check leaves them out together."""
     has_scenes = is_left_out(run) and run.job.dataset.pictures and run.job.execution.rules.has_related_groups
     return load_related(run.job) if has_scenes else None
+
+
+def list_repeats(run: CheckedRun) -> np.ndarray | None:
+    """Return the groups [m] whose samples repeat each other's mistakes: scenes, or the many groups of a table."""
+    if not is_left_out(run) or not run.job.execution.rules.has_related_groups:
+        return None
+    related = load_related(run.job)
+    if run.job.dataset.pictures:
+        return related.scene_m
+    return related.group_m if related.has_named_groups and len(set(related.group_m)) >= FEWEST_GROUPS else None
 
 
 def collect_outputs(run: CheckedRun, has_test: bool = True, has_early_tests: bool = True) -> np.ndarray:

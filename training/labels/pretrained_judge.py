@@ -139,7 +139,7 @@ def beats_chance(record: SampleRecord, outputs_mC: Tensor, is_tested_m: np.ndarr
     """Return whether held-out outputs rank the samples of each class above the others, clearly and by a useful margin.
     Unlike an accuracy, this also sees rare classes. A scene counts once."""
     places_k = np.flatnonzero(is_tested_m)
-    places_k = places_k[np.unique(load_related(record.run.job).group_m[places_k], return_index=True)[1]]
+    places_k = places_k[np.unique(load_related(record.run.job).scene_m[places_k], return_index=True)[1]]
     k, labels_k = len(places_k), record.labels_m[places_k]
     ranks_k = rankdata(outputs_mC[places_k].log_softmax(1).numpy(), axis=0)[np.arange(k), labels_k]
     _, class_k, size_K = np.unique(labels_k, return_inverse=True, return_counts=True)

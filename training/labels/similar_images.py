@@ -7,7 +7,8 @@ Such images share a label, right or wrong. A regression that leaves out only one
 2. Groups are joined in the order of their most similar images, as long as they are similar on average too. So no chain
    of look-alikes spans a class.
 3. A group never gets more than half of the training images with a label. The others must still teach that class.
-4. A group counts only if a gap separates it from all other images.
+4. A group counts only if a gap separates it from all other images. But if most have such a gap, the others are taken
+   for scenes that have fallen into pieces.
 
 The search takes linear memory and quadratic time. At 50,000 images, that is a small part of the features' time.
 
@@ -30,6 +31,7 @@ MOST_NEIGHBOURS = 0.25  # share of all images
 SMALLEST_REACH = 0.1  # so that a long burst of nearly equal frames is no background to itself
 SIMILAR, SIMILAR_ON_AVERAGE, CLOSE = 0.5, 0.7, 0.3  # distances, as shares of the reach
 GAP = 0.8  # the distance of each image to the next of its group, at most, as a share of that to the nearest stranger
+MOSTLY_APART = 0.6  # of the images in groups
 MOST_OF_LABEL = 0.5
 COSINES_AT_ONCE = 2**24
 
@@ -52,7 +54,9 @@ def group_similar_images(features_mF: Tensor, labels_m: np.ndarray) -> Scenes:
     pairs_E2 = np.column_stack([first_E, neighbours_mK[first_E, rank_E]])
     order_E = relative_mK[first_E, rank_E].argsort(kind="stable")
     group_m = join_pairs(pairs_E2[order_E], directions_mF.numpy(), reach_m, labels_m)
-    group_m = np.where(find_apart(group_m, distances_mK, neighbours_mK), group_m, np.arange(len(group_m)))
+    is_apart_m = find_apart(group_m, distances_mK, neighbours_mK)
+    if is_apart_m.sum() < MOSTLY_APART * (np.bincount(group_m)[group_m] > 1).sum():
+        group_m = np.where(is_apart_m, group_m, np.arange(len(group_m)))
     is_frame_mK = (relative_mK < CLOSE) & (group_m[neighbours_mK] == group_m[:, None])
     return Scenes(group_m, (is_frame_mK & (labels_m[neighbours_mK] >= 0)).any(1))
 

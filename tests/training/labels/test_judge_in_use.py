@@ -34,6 +34,26 @@ def test_a_later_pruning_keeps_the_labels_of_the_judge(tmp_path, monkeypatch, ca
     assert count_wrong_labels(run, "cleaned_by_made-up.csv") == 0 < count_wrong_labels(run)
 
 
+def test_the_labels_of_a_judge_of_an_older_version_are_kept_too(tmp_path, monkeypatch):
+    with monkeypatch.context() as patch:
+        patch.setattr("decentralized.pruning.removal_reasons.keep_judged_labels", lambda run, record: None)
+        run, _ = judge_run(tmp_path, monkeypatch, "--rules", 16)
+    assert check_labels.main([run, "--no-plots"]) == 0
+    assert count_wrong_labels(run, "cleaned_by_made-up.csv") == 0 < count_wrong_labels(run)
+
+
+def test_a_label_that_was_checked_later_wins_over_the_cleaned_list(tmp_path, monkeypatch):
+    use_made_up_judge(monkeypatch)
+    data = write_scenes(tmp_path / "photos", scenes=(120, 0, 0))
+    run = train(tmp_path, *data).parent
+    assert check_labels.main([run, *JUDGE, "--no-plots"]) == 0
+    sheet = pd.read_csv(run / "to_check.csv")
+    sheet.assign(checked=sheet.source.str.extract(r"([a-z]+)_\d")[0]).to_csv(tmp_path / "sheet.csv", index=False)
+    for file in "cleaned.csv", "label_check.csv":
+        flags = "--checked_labels", tmp_path / "sheet.csv", "--corrections", run / file
+        assert (train(tmp_path, *data, *flags, name=file) / "summary.json").is_file()
+
+
 def test_the_cleaned_list_corrects_a_new_run(tmp_path, monkeypatch, capsys):
     run, data = judge_run(tmp_path, monkeypatch, *CHECKED)
     train(tmp_path, *data, *CHECKED, "--corrections", run / "cleaned.csv", "--no-quiet", name="again")
@@ -104,4 +124,5 @@ def test_no_command_is_printed_for_a_judge_that_is_not_better(tmp_path, monkeypa
     use_made_up_judge(monkeypatch)
     run = train(tmp_path, *write_scenes(tmp_path / "photos", test_shift=1)).parent
     assert check_labels.main([run, *JUDGE, "--no-plots"]) == 0
-    assert "clearly better" not in capsys.readouterr().out and len(pd.read_csv(run / "cleaned.csv")) == 90
+    output = capsys.readouterr().out
+    assert "decentralized train" not in output and f"decentralized predict {run / 'stage1'} FILES" in output

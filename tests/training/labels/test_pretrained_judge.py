@@ -111,7 +111,7 @@ def test_a_judge_at_chance_changes_nothing(checks, tmp_path, monkeypatch, capsys
     run = prune(tmp_path, *write_scenes(tmp_path / "photos"), *JUDGE, *checks, "--wrong_labels", "relabel")
     cleaned = pd.read_csv(run / "cleaned.csv")
     assert cleaned.corrected_label.equals(cleaned.label) and not list(run.glob("stage2*"))
-    assert "no better than chance, so it changes none" in capsys.readouterr().out
+    assert "not clearly better than chance, so it changes no label" in capsys.readouterr().out
 
 
 @pytest.mark.slow

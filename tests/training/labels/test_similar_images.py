@@ -17,6 +17,7 @@ from decentralized.utils.config.parser import make_config
 from tests.command import train
 from tests.training.labels.made_up_judge import (
     JUDGE,
+    SMALL,
     count_wrong_labels,
     make_features,
     use_made_up_judge,
@@ -32,6 +33,14 @@ def group_frames(scenes, frames, labels=None):
 @pytest.mark.parametrize("frames", [1, 2, 5, 20])
 def test_the_groups_are_the_scenes(frames):
     assert (pd.factorize(group_frames(range(30), frames))[0] == np.arange(30).repeat(frames)).all()
+
+
+def test_a_scene_in_two_pieces_stays_grouped_among_other_bursts():
+    features = np.array([make_features(scene, frame) for scene in range(30) for frame in range(20)])
+    features[0] += 0.9 * np.random.default_rng(0).normal(size=48)
+    features[1] = (features[0] + features[1]) / 2
+    group = group_similar_images(torch.tensor(features), np.arange(30).repeat(20) % 3).group_m
+    assert len(set(group[2:20])) == 1
 
 
 def test_the_only_scene_of_a_class_is_not_left_out_whole():
@@ -91,11 +100,14 @@ def test_the_rows_of_a_named_group_are_left_out_together(tmp_path):
     assert suspects[0] == 60 and suspects[1] < 30
 
 
-@pytest.mark.parametrize("owners, is_named", [(30, True), (3, False)])
-def test_the_small_owners_of_a_manifest_are_groups(owners, is_named, tmp_path):
-    folder = write_scenes(tmp_path / "photos", frames=2)[1]
+@pytest.mark.parametrize("owners, is_named", [(12, True), (3, False)])
+def test_the_small_owners_of_a_manifest_are_groups(owners, is_named, tmp_path, monkeypatch):
+    folder = write_scenes(tmp_path / "photos", frames=2, scenes=(72, 15, 15))[1]
     files = sorted(path.relative_to(folder) for path in folder.rglob("*.png"))
-    rows = [(file, file.parts[1], file.parts[0], f"p{k % owners}") for k, file in enumerate(files)]
+    rows = [(file, file.parts[1], file.parts[0], f"p{int(file.name.split('_')[1]) // 3 % owners}") for file in files]
     pd.DataFrame(rows, columns=["file", "labels", "split", "group"]).to_csv(folder / "manifest.csv", index=False)
     job = build(make_config(Config, {"dataset_path": str(folder), "model": "linear", "num_workers": 2, "quiet": True}))
     assert len(set(read_named_groups(job)) - {-1}) == (owners if is_named else 0)
+    use_made_up_judge(monkeypatch)
+    run = train(tmp_path, "--dataset_path", folder, *SMALL).parent
+    assert check_labels.main([run, *JUDGE, "--no-plots"]) == 0 and count_wrong_labels(run) <= 2
