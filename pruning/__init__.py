@@ -6,6 +6,7 @@ The way from the scores to the verdict:
     retraining.py      train a stage 2 and its controls, and compare them; stage2/ has the steps
     stage2_results.py  write the user's files, for all commands and for Python
     publishing.py      print and draw the result; score_table.py: scores.csv; across_seeds.py: over several seeds
+    judge_advice.py    the commands that train a better judge's network, and that predict
     training_plan.py   the line that announces the trainings
     removal_reasons.py cleaned.csv, with the reason why a sample went; row_changes.py: the reasons of earlier stages
 

@@ -71,8 +71,8 @@ def load_record(run: Run, is_pruning: bool = False) -> SampleRecord:
 def store_check(run: Run, check: SampleRecord) -> SampleRecord:
     """Store a label check beside those of other judges, and return the record with it."""
     judgement = vars(check.judgement) | {"batches": list(map(vars, check.judgement.batches))}
-    details = {"conflicts": check.conflicts, "margin_m": check.margin_m, "wrong_counts": check.wrong_counts}
-    details |= {"are_checks_picked": check.are_checks_picked, "seen_tests": check.seen_tests}
+    details: dict[str, Any] = {"are_checks_picked": check.are_checks_picked, "seen_tests": check.seen_tests}
+    details |= {"conflicts": check.conflicts, "margin_m": check.margin_m, "wrong_counts": check.wrong_counts}
     ending = name_judge_suffix(run)
     store_parts(run, {f"judgement{ending}": judgement, f"details{ending}": details | {"judge": check.judge}})
     return report_counts(read_record(run, has_old_check=False))

@@ -44,6 +44,7 @@ def read_shown_samples(check: SampleRecord, places_k: np.ndarray, side: int) -> 
             continue
         with contextlib.suppress(UsageError):  # it has been damaged since the training
             image = read_picture(str(path), side, Reading.of(data.reading, None, data.channels)).image
+            assert image is not None
             image.thumbnail((side, side))
             shown[k] = np.atleast_3d(image)
     return shown
