@@ -20,6 +20,7 @@ from decentralized.training.labels.label_check import check_labels
 from decentralized.training.labels.label_listing import describe_check, record_check, tabulate_labels
 from decentralized.training.labels.label_noise import Judgement
 from decentralized.training.labels.misfiled_batches import Batch, find_batches
+from decentralized.training.labels.related_samples import merge_frames
 from decentralized.training.labels.ridge_twins import leave_group_out
 from decentralized.training.protocols.ridge import Sums, choose_scale, find_penalty_rule, solve_ridge
 from decentralized.visualization.report.checked_labels import summarize_check
@@ -183,22 +184,28 @@ def test_a_copy_does_not_vouch_for_its_twin_in_ridge(noise, tmp_path):
 
 
 @pytest.mark.slow
-def test_ridge_leaves_a_picture_out_with_all_its_copies(tmp_path):
+@pytest.mark.parametrize("rules", [16, 17])
+def test_ridge_leaves_a_picture_out_with_all_its_copies(tmp_path, rules):
     """So many copies have too little leverage each to be found by their features."""
     places = np.r_[:300, [5] * 40]
-    run = fit(tmp_path, (DIGITS.images[places, None].astype("uint8"), DIGITS.target[places]), protocol="ridge")
+    data = DIGITS.images[places, None].astype("uint8"), DIGITS.target[places]
+    run = fit(tmp_path, data, protocol="ridge", rules=rules)
     job = open_run(run.stage).job
     plain = [samples.plain(ids) for samples, ids in model_outputs.list_parts(job)]
     features_mF, labels_m = (torch.cat(parts) for parts in zip(*plain, strict=True))
-    features_mF, targets_mC = features_mF.double(), torch.eye(10)[labels_m].double()
     is_copy_m = torch.from_numpy(model_outputs.read_copy_groups(job, is_exact=True) >= 0)
     assert is_copy_m.sum() == 41
+    weight_m = torch.ones(340).double()
+    if rules == 17:  # the copies count like one picture
+        features_mF, weight_m = merge_frames(job, weight_m)
+        assert weight_m[is_copy_m].sum() == pytest.approx(1)
+    features_mF, targets_mC = features_mF.double(), torch.eye(10)[labels_m].double()
 
-    sums = Sums.of_samples(features_mF, targets_mC, torch.ones(340))
+    sums = Sums.of_samples(features_mF, targets_mC, weight_m)
     solution = solve_ridge(sums, 1, penalty_rule=find_penalty_rule(job))
-    variance_F = features_mF.var(0, correction=0)
-    penalty_G = torch.cat([340 * solution.penalty * variance_F + (variance_F < 1e-12), torch.zeros(1)])
-    without = Sums.of_samples(features_mF, targets_mC, ~is_copy_m)
+    variance_F = features_mF.T.cov(correction=0, aweights=weight_m).diag()
+    penalty_G = torch.cat([weight_m.sum() * solution.penalty * variance_F + (variance_F < 1e-12), torch.zeros(1)])
+    without = Sums.of_samples(features_mF, targets_mC, weight_m * ~is_copy_m)
     layer_GC = torch.linalg.solve(without.gram_GG + penalty_G.diag(), without.products_GC)
     expected_kC = choose_scale(solution) * (features_mF[is_copy_m] @ layer_GC[:-1] + layer_GC[-1])
     assert torch.allclose(model_outputs.leave_one_out(job)[is_copy_m], expected_kC, atol=1e-4)
