@@ -44,6 +44,7 @@ from decentralized.training.scoring.method_limits import (
     find_scoring_obstacle,
     plan_explainer,
 )
+from decentralized.training.scoring.own_methods import label_method
 from decentralized.training.scoring.retrain import StoredResults
 from decentralized.training.scoring.stage1 import FEW_VALIDATION_SAMPLES, Stage1, describe_objective, warn_of_few_judges
 from decentralized.utils.config.pruning_flags import PruningConfig
@@ -183,7 +184,7 @@ def read_audited_lds(stage1: Stage1, method: str) -> tuple[float, float] | None:
         judged_by = {name: record[name] for name in ("target", "objective") if name in record}
         if record["run"] != stage1.job.identity["digest"] or judged_by != describe_objective(stage1.config):
             return None
-        found = record["methods"][stage1.label(method)]
+        found = record["methods"][label_method(stage1.config, method)]
         return relate_to_ceiling(float(found["lds"]), float(found["interval"][0]), record.get("ceiling"))
     except (UsageError, KeyError, TypeError, IndexError, ValueError):  # it is damaged, or of another version
         return None

@@ -87,7 +87,7 @@ def test_val_declares_the_given_sets_checked(read):
 
 def test_a_class_that_only_checked_rows_have_is_added(read):
     data = read(check_rows(TABLE.replace("ant", "bee"), TRUE, 60), "expert")
-    assert data.task.names[-1] == "ant" and "only checked samples have the class ant" in data.notes
+    assert data.task.names[-1] == "ant" and "only checked samples have the class ant;" in " ".join(data.notes)
 
 
 def test_a_new_class_that_is_a_whole_number_is_written_like_the_others(read):

@@ -99,11 +99,11 @@ def is_part_picked(run: CheckedRun, samples: Samples, ids: Tensor) -> bool:
 
 
 def has_favourite_label(cheap_n: Tensor, cheap_v: Tensor, checked_v: Tensor, draws: int) -> bool:
-    """Return whether a cheap label is far commoner than in the training, and than if all had equal shares. Classes that
-    the checker has skipped do not count. ``draws``: how many of the checked samples are independent."""
+    """Return whether a cheap label is far commoner than in the training, and than in a draw with equal classes. Those
+    that the checker has skipped do not count. ``draws``: how many of the checked samples are independent."""
     classes_K = torch.cat([cheap_v, checked_v]).unique()
     counts_K, checked_K = ((cheap[:, None] == classes_K).sum(0).numpy() for cheap in (cheap_n, cheap_v))
-    highest_K = np.maximum(counts_K / counts_K.sum(), 1 / len(classes_K))
+    highest_K = np.maximum(counts_K / counts_K.sum(), 1 / len(checked_v.unique()))
     shares_K = checked_K / len(cheap_v)
     chance_K = scipy.stats.binom.sf(np.floor(shares_K * draws) - 1, draws, highest_K)
     is_far_K = shares_K / FAR_COMMONER > highest_K
