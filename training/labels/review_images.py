@@ -46,5 +46,5 @@ def read_shown_samples(check: SampleRecord, places_k: np.ndarray, side: int) -> 
             image = read_picture(str(path), side, Reading.of(data.reading, None, data.channels)).image
             assert image is not None
             image.thumbnail((side, side))
-            shown[k] = np.atleast_3d(image)
+            shown[k] = np.atleast_3d(np.asarray(image))
     return shown
