@@ -29,7 +29,9 @@ from torch.nn.functional import normalize
 NEIGHBOURS = 64
 MOST_NEIGHBOURS = 0.25  # share of all images
 SMALLEST_REACH = 0.1  # so that a long burst of nearly equal frames is no background to itself
-SIMILAR, SIMILAR_ON_AVERAGE, CLOSE = 0.5, 0.7, 0.3  # distances, as shares of the reach
+SIMILAR = 0.5  # this distance and the next two are shares of the reach
+SIMILAR_ON_AVERAGE = 0.7
+CLOSE = 0.3
 GAP = 0.8  # the distance of each image to the next of its group, at most, as a share of that to the nearest stranger
 MOSTLY_APART = 0.6  # of the images in groups
 MOST_OF_LABEL = 0.5
@@ -73,7 +75,9 @@ def join_pairs(
     # Each image begins as a group of its own. A group lives on under the number of one of its images.
     group_m = np.arange(m)
     members = [[i] for i in range(m)]
-    labelled_m, direction_sums_mF, reach_sums_m = is_labelled_m.astype(int), directions_mF.copy(), reach_m.copy()
+    labelled_m = is_labelled_m.astype(int)
+    direction_sums_mF = directions_mF.copy()
+    reach_sums_m = reach_m.copy()
     for first, second in pairs_E2:
         small, large = group_m[first], group_m[second]
         if small == large or labelled_m[small] + labelled_m[large] > min(limit_m[small], limit_m[large]):
