@@ -1,4 +1,4 @@
-"""What the commands make of a judge's labels, and of a judge that has changed."""
+"""Keep a judge's labels across commands, and notice a judge that has changed."""
 
 import shlex
 import shutil
