@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
+from typing import Any
 
 from decentralized.utils.args import Config
 from decentralized.utils.config.fields import NOT_NEGATIVE, POSITIVE, When, flag
+from decentralized.utils.config.network_defaults import has_gossip_recipe
 from decentralized.utils.errors import UsageError
 from decentralized.utils.registry import NETWORKS, PARTITIONS, SCHEDULERS, TOPOLOGIES
 
@@ -95,6 +97,13 @@ class WalkConfig(Config):
         if self.num_workers is None and self.partition != "natural":
             object.__setattr__(self, "num_workers", 10)
         super().__post_init__()
+
+    @classmethod
+    def choose_defaults(cls, given: Mapping[str, Any]) -> dict[str, Any]:
+        """Return the defaults of a walk, which does not take the ResNets' recipe for gossip."""
+        if has_gossip_recipe(given):
+            given = {"protocol": cls.protocol, **given}
+        return super().choose_defaults(given)
 
     def training(self) -> Config:
         """The chained run of ``max_hops`` hops that a walk is."""

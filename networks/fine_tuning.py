@@ -21,6 +21,7 @@ from torch import Tensor, nn
 
 from decentralized.networks.frozen_parts import fix_statistics, list_batch_norms
 from decentralized.networks.trial_pass import find_head
+from decentralized.utils.config.network_defaults import RESNETS
 
 FEATURE_NORM = 64.0  # the length of a sample's features; the head learns at a rate proportional to its square
 REGRESSION_NORM = 8.0  # a squared loss diverges where the rate times that square exceeds about 1
@@ -28,7 +29,6 @@ HEAD = "on_normalized"  # in the names of the head's tensors, so that a bare sta
 BATCH_PIXELS = 2**18  # of enlarged images that a CPU evaluates at once: more need freshly mapped memory
 
 PUBLISHED_STEM, SMALL_STEM = 224, 64  # sides for which the built-in networks have a 7x7 and a 3x3 convolution
-RESNETS = ("resnet18", "resnet34", "resnet50")
 HAVE_TWO_STEMS = (*RESNETS, "densenet121")
 STEM_NAMES = ("conv1.weight", "features.conv0.weight")
 SMALLEST_SIDE = 32  # the published networks halve an image five times, and some of them round down

@@ -24,7 +24,7 @@ from decentralized.training.storage.stored_corrections import store_corrections
 from decentralized.utils.config.conditions import asks_graph
 from decentralized.utils.config.defaults import describe_chosen_optimizer
 from decentralized.utils.process.progress import say_changes, say_once
-from decentralized.utils.registry import NETWORKS, is_of_user
+from decentralized.utils.registry import NETWORKS, is_of_user, is_published_data
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_files import read_json, write_json, write_labels, write_partition, write_sources
 from decentralized.utils.stored.tensor_files import write_tensors
@@ -85,6 +85,7 @@ def introduce_run(job: Job, rounds: int, run_dir: Path) -> None:
             say_once(adaptation_line)
         say_columns(job)
         announce_mirroring(job)
+        suggest_augmentation(job)
     for note in job.dataset.skipped:
         say_once(f"left out: {note}")
     for note in list_data_notes(job):
@@ -101,6 +102,15 @@ def announce_mirroring(job: Job) -> None:
     """Say that images are mirrored by default, which erases classes such as left and right."""
     if job.config.augment == "auto" and "flip" in job.samples.augmentation:
         say_once("training images are mirrored at random: if left and right matter, use --augment crop or none")
+
+
+def suggest_augmentation(job: Job) -> None:
+    """Name ``--augment`` for the colour images of a program. Nothing says that they are photographs."""
+    config, dataset = job.config, job.dataset
+    if config.augment != "auto" or job.samples.augmentation != "none" or config.trainable == "head":
+        return
+    if dataset.pictures and dataset.channels == 3 and not is_published_data(config.dataset_name):
+        say_once("colour images from arrays are not augmented: photographs gain from --augment flip")
 
 
 def describe_slow_training(job: Job, rounds: int) -> str | None:

@@ -119,7 +119,8 @@ def each_seed(config: C) -> Iterator[C]:
         one = dataclasses.replace(config, seed=seed, seeds=1, run_name=f"{name}/{own}")
         folder = find_run_folder(one)
         if stored := distributed.run_on_rank_0(partial(read_first, folder)):
-            one = dataclasses.replace(one, restarts=use_stored_length(one, stored).restarts)  # as the first seed did
+            as_first = use_stored_length(one, stored)
+            one = dataclasses.replace(one, restarts=as_first.restarts, photo_augment=as_first.photo_augment)
         label = within(f"seed {seed} ({seed - config.seed + 1} of {config.seeds})")
         with lock_run_folder(folder), label:
             yield one

@@ -48,7 +48,7 @@ def train_baselines(config: Config, summary: dict[str, Any], run_dirs: list[Path
             config, protocol="local", seed=seed, seeds=1, resume=True, overwrite=False, ledger=None, order="atc",
             aggregation="mean", byzantine=None, on_bad_worker="stop", finetune=0, patience=0,
             epochs=summary["epochs"], max_rounds=None, restarts=tuple(stored["config"].get("restarts", ())),
-            rules=Execution(**stored["execution"]).rules,
+            rules=Execution(**stored["execution"]).rules, photo_augment=stored["config"].get("photo_augment"),
         )  # fmt: skip
         with guard_baseline("each worker alone"), within("each worker alone"), count_time(CONTROLS):
             train_run(drop_unused_options(alone), RunFolder(run_dir).parent.alone.path)

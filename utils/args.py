@@ -20,8 +20,9 @@ from typing import Any
 from decentralized.former_names import forward_names
 from decentralized.utils import registry
 from decentralized.utils.config import InOrder, algorithm_flags, data_flags
+from decentralized.utils.config.augmentation import FEWEST_EPOCHS_WITH_CROPS, may_augment_photos
 from decentralized.utils.config.conditions import EXCHANGED, SEVERAL, STEPS, only
-from decentralized.utils.config.defaults import find_defaults, may_weigh_owners
+from decentralized.utils.config.defaults import EPOCHS, find_defaults, may_weigh_owners
 from decentralized.utils.config.fields import (
     BELOW_ONE,
     CONCENTRATION,
@@ -30,6 +31,7 @@ from decentralized.utils.config.fields import (
     NOT_NEGATIVE,
     POSITIVE,
     SHARE,
+    When,
     check_fields,
     check_groups,
     flag,
@@ -69,9 +71,15 @@ class SampleFlags:
     )
     augment: str = flag(
         "auto", help="data augmentation during training. Images take 'crop' (a random crop), 'flip' (a horizontal "
-        "flip) or 'crop_flip', and sequences take 'noise' or 'mask'. 'auto' means 'crop_flip' for colour photographs "
-        "('flip' with --model cnn_quick or squeezenet_bn, and for fine-tuning), and 'none' otherwise",
+        "flip) or 'crop_flip', and sequences take 'noise' or 'mask'. 'auto' means --photo_augment for colour "
+        "photographs, and 'none' otherwise",
         choices=("auto", "none", "crop", "flip", "crop_flip", "noise", "mask"),
+    )
+    photo_augment: str | None = flag(
+        None, help="what --augment auto means for colour photographs. A run keeps its choice (default: 'flip' for "
+        f"fine-tuning, and below {FEWEST_EPOCHS_WITH_CROPS} epochs for cnn_quick, squeezenet_bn and ResNets with their "
+        "own recipe; otherwise 'crop_flip')", choices=("flip", "crop_flip"),
+        when=When(lambda c: may_augment_photos(vars(c)), "it applies where --augment auto augments photographs"),
     )
     scale: bool = flag(
         True, help="standardize the inputs. With --no-scale, the network gets the inputs unchanged, and the pixels of "
@@ -301,7 +309,7 @@ class ScheduleFlags:
     """The length of a run, and the schedule of its learning rate."""
 
     epochs: float = flag(  # None until the data are read: training/core/data_split.py
-        40, help="number of passes over the training data. For tables, the default depends on the number of rows",
+        EPOCHS, help="number of passes over the training data. For tables, the default depends on the number of rows",
         check=LEARNING, common=True,
     )
     scheduler: str = flag(

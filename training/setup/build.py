@@ -52,7 +52,8 @@ from decentralized.training.setup.stage_plan import record_of, stages_of
 from decentralized.training.setup.start_weights import keep_outputs, lengthen_texts, load_weights, start_new_head
 from decentralized.utils.args import Config
 from decentralized.utils.config.algorithm_flags import ShapeFlags
-from decentralized.utils.config.defaults import OF_NETWORKS, QUICK_NETWORKS
+from decentralized.utils.config.augmentation import resolve_augmentation
+from decentralized.utils.config.defaults import OF_NETWORKS
 from decentralized.utils.config.fields import select_group
 from decentralized.utils.config.network_defaults import choose_fine_tuning, is_fine_tuning, is_hub_fine_tuning
 from decentralized.utils.config.network_flags import SizeFlags
@@ -60,15 +61,13 @@ from decentralized.utils.digest import digest_tensors
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.machine import cores
 from decentralized.utils.random import derive_seed
-from decentralized.utils.registry import NETWORKS, find_built_in, get_reader_name
+from decentralized.utils.registry import NETWORKS, find_built_in
 from decentralized.utils.stored.formats import FORMAT, resolve_network
 from decentralized.utils.stored.provenance import provenance
 from decentralized.utils.user_code import is_own
 from decentralized.workers.engines.row_layout import shell
 from decentralized.workers.parallel import distributed
 from decentralized.workers.tuning import splits
-
-NATURAL_IMAGES = ("cifar10", "cifar100", "tinyimagenet", "imagefolder")
 
 
 def build(config: Config, execution: Execution | None = None, kept_ids: Tensor | None = None) -> Job:
@@ -245,12 +244,7 @@ def make_samples(config: Config, split: DataSplit, scaling: Sequence[Tensor] | N
         task = task.balanced(labels)
     sample_kind = find_kind(dataset.inputs_n.shape[1:], dataset.reading)
     kind, what = sample_kind.batches, sample_kind.name
-    augmentation = config.augment
-    if augmentation == "auto":
-        natural = dataset.pictures and dataset.channels == 3 and get_reader_name(config.dataset_name) in NATURAL_IMAGES
-        is_short = config.model in QUICK_NETWORKS or is_fine_tuning(vars(config))
-        of_photographs = "flip" if is_short else "crop_flip"  # crops pay only in long trainings
-        augmentation = of_photographs if natural and config.trainable != "head" else "none"
+    augmentation = resolve_augmentation(vars(config), has_colour_images=dataset.pictures and dataset.channels == 3)
     if augmentation not in kind.augmentations:
         raise UsageError(f"--augment {augmentation} does not fit {what}. Choose from: {', '.join(kind.augmentations)}.")
     mean_C, std_C = scaling or (dataset.mean_C, dataset.std_C)

@@ -161,13 +161,14 @@ def compare_settings(config: Config, run_dir: Path, record: dict[str, Any]) -> N
 
 
 def use_stored_length(config: C, record: dict[str, Any]) -> C:
-    """Return the configuration with the epochs and restarts of a stored run, where it asks for a longer one. Numbers
-    that are equal are written as the run has them (10 or 10.0), since digests tell them apart."""
+    """Return the configuration with the epochs and restarts of a stored run, where it asks for a longer one, and with
+    the augmentation that followed from its first length. Numbers that are equal are written as the run has them (10 or
+    10.0), since digests tell them apart."""
     kind: type[Config] = type(config)
     hints = read_type_hints(kind).items()  # type: ignore[arg-type]
     floats = [name for name, hint in hints if float in (hint, *typing.get_args(hint)) and name in record]
     equal = {k: record[k] for k in floats if type(record[k]) in (int, float) and record[k] == getattr(config, k)}
-    config = dataclasses.replace(config, **equal)
+    config = dataclasses.replace(config, **equal, photo_augment=record.get("photo_augment"))
     restarts = tuple(record.get("restarts", ()))
     if config.restarts not in ((), restarts) or record["epochs"] > config.epochs:
         return config

@@ -8,9 +8,13 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
+from decentralized.utils.config.augmentation import choose_photo_augment
 from decentralized.utils.config.network_defaults import (
     FROM_RANDOM_WEIGHTS,
+    GOSSIP_RECIPE,
+    QUICK_NETWORKS,
     choose_fine_tuning,
+    has_gossip_recipe,
     is_fine_tuning,
     is_hub_fine_tuning,
 )
@@ -29,6 +33,7 @@ from decentralized.utils.registry import (
 )
 from decentralized.utils.stored.formats import FORMAT, Rules, resolve_network
 
+EPOCHS = 40  # the general default
 SERIES = {
     "partition": "natural", "model": "lstm_ar", "mode": "exponential", "neighbors": 8, "epochs": 10, "batch_size": 8,
     "lr": 0.2,
@@ -46,7 +51,6 @@ OF_NETWORKS: dict[str, dict[str, Any]] = {  # with which scores predict retraini
     "gpt_smooth": {"optimizer": "adamw", "lr": 0.02, "eps": 0.01},
 }
 SQUEEZENET = {"optimizer": "adamw", "lr": 0.002, "batch_size": 8}  # without BatchNorm it stays near chance under SGD
-QUICK_NETWORKS = ("cnn_quick", "squeezenet_bn")  # they train alike
 QUICK_LENGTH = {"epochs": 10, "batch_size": 16}  # measured in docs/measurements/pruning-results.md
 QUICK_SGD = {"optimizer": "nesterov", "lr": 0.5, "momentum": 0.6, "wd": 4e-4}  # more momentum drives workers apart
 TABLE_NETWORKS = ("mlp_table", "mlp_wide")  # they train alike
@@ -118,6 +122,8 @@ def find_defaults(given: Mapping[str, Any]) -> tuple[dict[str, Any], dict[str, A
         suitable |= choose_quick_training({**needed, **given})
     if {**suitable, **needed, **given}.get("trainable") == "lora":  # --lr alone means the usual AdamW
         suitable |= {"optimizer": "adamw"} if "lr" in given else LORA
+    flags = {**needed, **given, "model": scored or model}
+    suitable |= choose_photo_augment(flags, epochs={"epochs": EPOCHS, **suitable, **flags}["epochs"])
     return needed, suitable
 
 
@@ -157,6 +163,8 @@ def choose_published_training(flags: Mapping[str, Any], rules: Rules) -> dict[st
         defaults |= SQUEEZENET
     if rules.has_gentle_start and flags.get("trainable", "all") == "all":
         defaults |= FROM_RANDOM_WEIGHTS.get(flags["model"], {})
+    if has_gossip_recipe(flags):
+        defaults |= GOSSIP_RECIPE
     return defaults
 
 

@@ -34,11 +34,30 @@ FROM_RANDOM_WEIGHTS: dict[str, dict[str, Any]] = {
     "resnet50": {"warmup_step": 10},
     "squeezenet": {"warmup_step": 40},
 }
+RESNETS = ("resnet18", "resnet34", "resnet50")
+GOSSIP_RECIPE = {"batch_size": 16, "worker_weights": "samples"}  # of the RESNETS from random weights
+QUICK_NETWORKS = ("cnn_quick", "squeezenet_bn")  # they train alike
 
 
 def is_published(model: str) -> bool:
     """Return whether a name means a network of torchvision or timm."""
     return model in PRETRAINED or model.startswith(("torchvision:", "timm:"))
+
+
+def has_gossip_recipe(flags: Mapping[str, Any]) -> bool:
+    """Return whether these flags of a user train a ResNet from random weights by gossip, and leave its optimizer open.
+
+    An optimizer, a rate or a momentum is usually a paper's, and was chosen for the general defaults.
+    """
+    if not Rules(flags.get("rules") or FORMAT).has_resnet_recipe or flags.get("model") not in RESNETS:
+        return False
+    if flags.keys() & {"optimizer", "lr", "momentum"}:
+        return False
+    if flags.get("pretrained") or flags.get("weights") or flags.get("trainable", "all") != "all":
+        return False
+    is_gossip = flags.get("protocol", "gossip") == "gossip" and flags.get("num_workers") != 1
+    # Noise and robust rules are made for steps of equal size, and the privacy of a run depends on its batch.
+    return is_gossip and flags.get("dp_noise") is None and flags.get("aggregation", "mean") == "mean"
 
 
 def is_fine_tuning(flags: Mapping[str, Any]) -> bool:

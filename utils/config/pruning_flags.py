@@ -57,7 +57,7 @@ EXCLUDING = {  # flags that choose another network, optimizer or length: none of
 }  # fmt: skip
 OF_A_NETWORK = (  # the settings that --model_B does not take from stage 1
     "optimizer", "lr", "momentum", "eps", "wd", "batch_size", "epochs", "warmup_step", "worker_weights", "pretrained",
-    "trainable", "image_size",
+    "trainable", "image_size", "photo_augment",
 )  # fmt: skip
 NOT_IMAGES = {*OF_DATA, "audiofolder"}
 
@@ -515,6 +515,7 @@ class PruningConfig(
         if not self.model_B_settings or self.model_B in (None, self.model):
             return {}
         changes = read_network_settings(self.model_B_settings) | {"weights": None, "config": None}
+        changes.setdefault("photo_augment", None)
         if changes.get("epochs", self.epochs) != self.epochs:
             changes["restarts"] = ()
         return changes

@@ -8,7 +8,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from decentralized.utils.args import Config
-from decentralized.utils.config.network_defaults import is_published
+from decentralized.utils.config.network_defaults import GOSSIP_RECIPE, has_gossip_recipe, is_published
 from decentralized.utils.config.pruning_flags import IMAGE_DEFAULTS, OF_A_NETWORK, read_network_settings
 from decentralized.utils.registry import NETWORKS, is_of_user, load
 from decentralized.utils.stored.formats import FORMAT, Rules
@@ -53,6 +53,9 @@ def divide_flags(given: Mapping[str, Any], recorded: Mapping[str, Any]) -> Mappi
     defaults = Config.choose_defaults(second_flags)
     if "tokenizer" in defaults:  # both stages read the same tokens, so such a network goes with stage 1's settings
         return given
+    if second_flags.get("stage2_epochs"):  # which is the length of this training
+        of_length = Config.choose_defaults(second_flags | {"epochs": second_flags["stage2_epochs"]})
+        defaults["photo_augment"] = of_length.get("photo_augment")
     settings = {name: (defaults | second_flags).get(name, getattr(Config, name)) for name in OF_A_NETWORK}
     settings = {name: value for name, value in settings.items() if value is not None}  # the data decide the others
     return first_flags | {"model_B_settings": format_options(settings)}
@@ -67,10 +70,13 @@ def list_chosen_settings(recorded: Mapping[str, Any]) -> dict[str, Any]:
     defaults = Config.choose_defaults(context | network)
     if IMAGE_DEFAULTS.items() <= recorded.items():
         defaults |= IMAGE_DEFAULTS
-    for name in recorded.keys() & OF_A_NETWORK:
-        if recorded[name] != defaults.get(name, getattr(Config, name)):
-            context[name] = recorded[name]
-    return context
+    names = [name for name in OF_A_NETWORK if name in recorded and name != "photo_augment"]  # it follows the length
+    chosen = {name: recorded[name] for name in names if recorded[name] != defaults.get(name, getattr(Config, name))}
+    if has_gossip_recipe(context | network) and not has_gossip_recipe(context | network | chosen):
+        # The chosen optimizer has brought the general defaults with it.
+        general = [name for name in GOSSIP_RECIPE if chosen.get(name) == getattr(Config, name)]
+        chosen = {name: value for name, value in chosen.items() if name not in general}
+    return context | chosen
 
 
 def has_published_weights(model: str) -> bool:

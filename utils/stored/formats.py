@@ -378,6 +378,10 @@ class Rules(int):
     # the label check learns nothing from checked samples that were picked, and weighs none that were drawn by their
     # cheap labels; before, it took both for a draw by their true classes
     has_random_checks_only = Since(17)
+    # under gossip, a ResNet from random weights has small batches and weighted workers; before, the general defaults
+    has_resnet_recipe = Since(17)
+    # ResNets and the quick networks get crops in long trainings; before, the first always and the others never
+    has_crops_by_length = Since(17)
 
 
 def record_rules(rules: int) -> dict[str, int]:

@@ -119,7 +119,8 @@ def _is_default(row: Row, name: str) -> bool:
     has_image_defaults = row.config.get("model") == IMAGE_DEFAULTS["model"]  # of main_pruned.py
     if has_image_defaults and name in IMAGE_DEFAULTS and row.config[name] == IMAGE_DEFAULTS[name]:
         return True
-    causes = [key for key in (*LEADING, "pretrained", "trainable", "rules") if key in row.config and key != name]
+    causes = [key for key in (*LEADING, "pretrained", "trainable", "rules", "epochs") if key in row.config]
+    causes = [key for key in causes if key != name]
     try:
         needed, suitable = find_defaults({key: row.config[key] for key in causes})
     except UNREADABLE:

@@ -28,6 +28,7 @@ BAD: dict[str, tuple[str, ...]] = {
     "val_fraction": ("0", "1", "-1", "nan", "some"),
     "max_train": COUNT,
     "augment": NAME,
+    "photo_augment": NAME,
     "loss": (*NAME, "missing.py:loss", "l1-0a1b2c"),
     "flip_labels": ("1", "-0.1", "nan", "some"),
     "flip_kind": ("pair", ""),

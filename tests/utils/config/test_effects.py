@@ -26,6 +26,7 @@ from tests.command import arguments, metrics, refused, same_tensors, train
 # no other flag has shown, or are needed to show that the flag changes no result there
 EXAMPLES: dict[str, list[tuple[str, str]]] = {
     "history": [("--history 7", "--history 7 --dataset_name air")],
+    "photo_augment": [("--photo_augment flip", "--photo_augment flip --dataset_name cifar10")],
     "horizon": [("--horizon 2", "--horizon 2 --dataset_name timeseries")],
     "sound_seconds": [("--sound_seconds 2", "--sound_seconds 2 --dataset_name audiofolder")],
     "final_average": [

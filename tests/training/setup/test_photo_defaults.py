@@ -1,0 +1,168 @@
+"""The ResNets' recipe for gossip, and an augmentation that follows the length of a training and then stays."""
+
+import dataclasses
+
+import numpy as np
+import pytest
+from PIL import Image
+
+import decentralized as dl
+from decentralized import main, main_pruned
+from decentralized.homogeneous.args import WalkConfig
+from decentralized.utils.args import Config
+from decentralized.utils.config import augmentation
+from decentralized.utils.config.augmentation import resolve_augmentation
+from decentralized.utils.config.parser import parse
+from decentralized.utils.config.pruning_flags import PruningCommand
+from decentralized.utils.stored.folder_reader import RunFolder
+from decentralized.valuation.args import ValuationConfig
+from tests.command import load, same_tensors
+from tests.small_networks import shrink_networks
+
+RECIPE, GENERAL = (16, "samples", "flip"), (32, "equal", "crop_flip")
+
+
+def describe(config):
+    return config.batch_size, config.worker_weights, resolve_augmentation(vars(config), has_colour_images=True)
+
+
+def configure(flags, kind=Config):
+    return parse(kind, f"--dataset_name cifar10 {flags}".split(), "")
+
+
+def read_augmentation(stage):
+    return resolve_augmentation(Config().to_json() | load(stage / "config.json")["config"], has_colour_images=True)
+
+
+@pytest.mark.parametrize("model", ["resnet18", "resnet34", "resnet50"])
+def test_resnets_get_the_recipe_and_keep_their_optimizer_and_epochs(model):
+    assert describe(configure(f"--model {model} --epochs 4")) == RECIPE
+    new, old = configure(f"--model {model}"), configure(f"--model {model} --rules 16")
+    assert describe(new) == (16, "samples", "crop_flip")
+    assert dataclasses.replace(new, batch_size=32, worker_weights="equal", rules=16) == old
+
+
+@pytest.mark.parametrize("flags", [
+    "--lr 0.05", "--momentum 0.9", "--optimizer sgd", "--optimizer adam", "--protocol d2", "--protocol fedavg",
+    "--rules 16", "--num_workers 1", "--dp_noise 1", "--aggregation median", "--model densenet121",
+])  # fmt: skip
+def test_other_trainings_keep_the_general_defaults(flags):
+    assert describe(configure(f"--model resnet18 --epochs 4 {flags}")) == GENERAL
+
+
+@pytest.mark.parametrize("kind", [WalkConfig, ValuationConfig])
+def test_applications_without_gossip_keep_theirs(kind):
+    assert describe(configure("--model resnet18", kind)) == GENERAL
+
+
+@pytest.mark.parametrize("flags", ["--pretrained", "--pretrained --epochs 50", "--trainable head", "--trainable lora"])
+def test_fine_tuning_stays(flags):
+    old = configure(f"--model resnet18 {flags} --rules 16")
+    assert configure(f"--model resnet18 {flags}") == dataclasses.replace(old, rules=None)
+
+
+@pytest.mark.parametrize("flags, expected", [
+    ("--model resnet18 --epochs 4 --batch_size 64", (64, "samples", "flip")),
+    ("--model resnet18 --epochs 4 --augment crop", (16, "samples", "crop")),
+    ("--model resnet18 --epochs 4 --augment auto", RECIPE),
+    ("--model resnet18 --epochs 4 --dataset_name svhn", (16, "samples", "none")),
+    ("--model resnet18 --epochs 19", RECIPE),
+    ("--model resnet18 --epochs 20", (16, "samples", "crop_flip")),
+    ("--model cnn_quick", RECIPE),
+    ("--model cnn_quick --epochs 20", (16, "samples", "crop_flip")),
+    ("--model squeezenet_bn --epochs 200", (16, "samples", "crop_flip")),
+    ("--model cnn_quick --epochs 200 --rules 16", RECIPE),
+    ("--model cnn --epochs 4", GENERAL),
+])  # fmt: skip
+def test_augmentation_follows_the_length(flags, expected):
+    assert describe(configure(flags)) == expected
+
+
+@pytest.mark.parametrize("flags, expected", [
+    ("--model resnet18 --epochs 4 --model_B cnn", GENERAL),
+    ("--model cnn_quick --model_B resnet18", (16, "samples", "crop_flip")),
+    ("--model cnn_quick --model_B resnet18 --stage2_epochs 4", RECIPE),
+    ("--model resnet18 --epochs 4 --model_B cnn_quick --stage2_epochs 30", (16, "samples", "crop_flip")),
+])  # fmt: skip
+def test_another_network_in_stage_2_chooses_for_itself(flags, expected):
+    config = configure(flags, PruningCommand)
+    assert describe(dataclasses.replace(config, model=config.model_B, **config.changes_for_model_b)) == expected
+
+
+@pytest.fixture
+def photos(tmp_path, monkeypatch):
+    """Return the flags of a small run on photographs, in which three epochs are long."""
+    monkeypatch.setattr(augmentation, "FEWEST_EPOCHS_WITH_CROPS", 3)
+    monkeypatch.chdir(tmp_path)
+    shrink_networks(monkeypatch)
+    rng = np.random.default_rng(0)
+    for k in range(80):
+        (tmp_path / "photos" / str(k % 2)).mkdir(parents=True, exist_ok=True)
+        Image.fromarray(rng.integers(0, 120 + 120 * (k % 2), (8, 8, 3), np.uint8)).save(f"photos/{k % 2}/{k}.png")
+    return "--dataset_path photos --num_workers 2 --partition iid --no-plots --quiet --threads 1 --run_name run".split()
+
+
+@pytest.mark.slow
+@pytest.mark.filterwarnings("ignore::UserWarning")
+@pytest.mark.parametrize("model", ["cnn_quick", "resnet18"])
+def test_an_extended_run_keeps_its_augmentation_in_all_its_trainings(model, photos, tmp_path):
+    flags = [*photos, "--model", model]
+    assert main.main([*flags, "--epochs", "1"]) == 0
+    longer = [*flags, "--epochs", "3", "--resume"]
+    assert main.main([*longer, "--compare_alone"]) == 0
+    assert main_pruned.main([*longer, "--pruning_algorithm", "random", "--train_ratio", "0.8"]) == 0
+    stages = [path.parent for path in tmp_path.glob("results/run/*/config.json")]
+    assert len(stages) == 3
+    assert {read_augmentation(stage) for stage in stages} == {"flip"}
+
+    assert main.main(["--config", "results/run/stage1/config.json", "--run_name", "replay", "--no-plots"]) == 0
+    assert same_tensors(*(tmp_path / f"results/{name}/stage1/model.safetensors" for name in ("run", "replay")))
+
+
+@pytest.mark.slow
+@pytest.mark.filterwarnings("ignore::UserWarning")
+def test_a_further_seed_is_augmented_as_the_first(photos, tmp_path):
+    flags = [*photos, "--model", "cnn_quick"]
+    assert main.main([*flags, "--epochs", "1", "--seeds", "2"]) == 0
+    assert main.main([*flags, "--epochs", "3", "--seeds", "3", "--resume"]) == 0
+    assert [read_augmentation(stage) for stage in tmp_path.glob("results/run/seed-*/stage1")] == ["flip"] * 3
+
+
+@pytest.mark.slow
+@pytest.mark.filterwarnings("ignore::UserWarning")
+def test_a_short_stage_2_keeps_the_crops_of_a_long_stage_1(photos, tmp_path):
+    assert main.main([*photos, "--model", "cnn_quick", "--epochs", "3"]) == 0
+    pruning = "--pruning_algorithm random --train_ratio 0.8 --stage2_from stage1 --stage2_epochs 1 --no-plots"
+    assert main_pruned.main(["--stage1_dir", "results/run", *pruning.split()]) == 0
+    stages = RunFolder(tmp_path / "results/run").list_stages()
+    assert len(stages) > 1
+    assert {read_augmentation(stage.path) for stage in stages} == {"crop_flip"}
+
+
+@pytest.mark.slow
+@pytest.mark.filterwarnings("ignore::UserWarning")
+def test_a_run_of_format_16_continues_with_its_defaults(photos, tmp_path):
+    flags = [*photos, "--model", "resnet18"]
+    assert main.main([*flags, "--epochs", "1", "--rules", "16"]) == 0
+    assert main.main([*flags, "--epochs", "2", "--resume"]) == 0
+    stage = tmp_path / "results/run/stage1"
+    assert (load(stage / "config.json")["config"]["batch_size"], read_augmentation(stage)) == (32, "crop_flip")
+
+
+@pytest.mark.slow
+@pytest.mark.filterwarnings("ignore::UserWarning")
+def test_the_batch_that_came_with_a_rate_is_no_choice_for_another_network(photos):
+    assert main.main([*photos, "--model", "resnet18", "--epochs", "1", "--lr", "0.01"]) == 0
+    changes = parse(PruningCommand, "--stage1_dir results/run --model_B cnn_quick".split(), "").changes_for_model_b
+    assert (changes["lr"], changes["batch_size"], changes["worker_weights"]) == (0.01, 16, "samples")
+
+
+@pytest.mark.slow
+@pytest.mark.filterwarnings("ignore::UserWarning")
+@pytest.mark.parametrize("channels, options, is_said", [
+    (3, {}, True), (1, {}, False), (3, {"augment": "none"}, False), (3, {"scale": False}, False),
+])  # fmt: skip
+def test_a_line_names_augment_for_colour_arrays(channels, options, is_said, tmp_path, capsys):
+    images = np.random.default_rng(0).random((60, channels, 8, 8), np.float32)
+    dl.train((images, np.arange(60) % 2), model="cnn_quick", workers=2, epochs=1, results_dir=tmp_path, **options)
+    assert ("gain from augment flip" in capsys.readouterr().err) == is_said
