@@ -24,7 +24,8 @@ Train = Callable[[Training], Accuracies]
 
 CHOOSING_SEEDS = (1, 2)
 GENERAL = {
-    "optimizer": "sgd", "lr": 0.05, "momentum": 0.9, "batch_size": 32, "worker_weights": "equal", "augment": "crop_flip",
+    "optimizer": "sgd", "lr": 0.05, "momentum": 0.9, "batch_size": 32, "worker_weights": "equal",
+    "augment": "crop_flip",
 }  # fmt: skip
 RECIPE = GENERAL | {"batch_size": 16, "worker_weights": "samples", "augment": "flip"}
 CANDIDATE = RECIPE | {"optimizer": "nesterov", "lr": 0.2, "momentum": 0.6}  # like the recipe of cnn_quick
