@@ -6,7 +6,7 @@
     python -m peers check team.json --dataset_path DATA         optional: what is read, agreed and sent
     python -m peers train team.json --dataset_path DATA         each owner, in any order; again after a crash
     python -m peers score team.json                             each owner: the scores of its own samples
-    python -m peers prune team.json                             each owner: remove harmful samples, and train again
+    python -m peers prune team.json                             each owner: prune or correct labels, and train again
     python -m peers clean team.json                             each owner, at the end: delete what the others sent
     python -m peers next team.json oslo.card                    one owner: the next run, with more data or owners
     python -m peers simulate team.json bonn=A graz=B            the same run in one process, if you have all data
@@ -56,8 +56,8 @@ def main(argv: list[str]) -> None:
     """Parse the command line, and run the command that it names."""
     from decentralized.utils.errors import UsageError, check_installed
 
-    if any(word.partition("=")[0] in ("--check_with", "--check-with") for word in argv):
-        raise UsageError("a team cannot use --check_with, whose judge needs the images of all owners in one place.")
+    if argv[:1] != ["prune"] and any(word.partition("=")[0] in ("--check_with", "--check-with") for word in argv):
+        raise UsageError("--check_with belongs to the command 'prune': give it there, after the training.")
     asked = make_parser().parse_args(argv)
     check_installed(["cryptography", "grpc"], "peers", "a team")
     from decentralized.peers.commands import COMMANDS
@@ -98,7 +98,7 @@ def make_parser() -> argparse.ArgumentParser:
         ("check", "say what is read and what will be sent, and agree with the others; train nothing"),
         ("train", "train with the others; the same command continues after any interruption"),
         ("score", "compute with the others what each of your samples did to the models"),
-        ("prune", "remove harmful samples with the others, train again, and compare with a random choice"),
+        ("prune", "remove harmful samples or correct wrong labels with the others, train again, and compare"),
         ("simulate", "train and score the same run in one process, with the data of all owners"),
     ):
         one = add_command(name, what)
@@ -143,6 +143,28 @@ def add_pruning_flags(parser: argparse.ArgumentParser) -> None:
         default="auto",
         metavar="SHARE",
         help="the share that each owner keeps; auto removes just the harmful samples and the wrong labels [auto]",
+    )
+    parser.add_argument(
+        "--wrong_labels",
+        choices=("drop", "relabel"),
+        help="use no scores, but leave out the samples whose label seems wrong, or give them the suggested labels",
+    )
+    parser.add_argument(
+        "--check_with",
+        metavar="NAME",
+        help="for images: let a pretrained network judge the labels, such as hf:facebook/dinov2-small",
+    )
+    parser.add_argument(
+        "--stage2_from",
+        default="initial",
+        choices=("initial", "stage1"),
+        help="retrain from the initial weights, or continue briefly near the team's model [initial]",
+    )
+    parser.add_argument(
+        "--stage2_epochs",
+        type=float,
+        metavar="X",
+        help="the length of stage 2 (default: that of stage 1, or usually a quarter of it with --stage2_from stage1)",
     )
 
 

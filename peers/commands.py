@@ -35,6 +35,7 @@ if TYPE_CHECKING:
 
 KEYS = Path("keys")
 AGAIN = "nothing is lost: the same command continues"
+BY_JUDGE = "--wrong_labels relabel --check_with hf:facebook/dinov2-small --stage2_from stage1"
 SHOWN = 5  # samples with the lowest scores
 SHOWN_LETTERS = 80  # of their texts
 
@@ -250,6 +251,7 @@ def train_owner(asked: Namespace) -> None:
         train_private_owner(team, choices, asked)
         return
     key = find_key(team, asked.key, asked.listen)
+    from decentralized.peers.owner_pruning import may_use_judge
     from decentralized.peers.page import describe_result
 
     with join_privately(team, key, find_folder(team, key.name, asked), choices) as owner:
@@ -257,16 +259,18 @@ def train_owner(asked: Namespace) -> None:
         lines, absences = describe_result(owner.run)
         if owner.is_scored:
             lines.append(f"for the scores of your samples, all owners run: {spell_command('score', asked)}")
+        if may_use_judge(owner):
+            lines.append(f"to correct wrong labels, all owners run: {spell_command('prune', asked)} {BY_JUDGE}")
         print("\n".join([*lines, publish_report(owner.run, owner.job.config), *absences]), flush=True)
 
 
-def find_run_to_score(team: Team, asked: Namespace) -> tuple[Key, RunFolder]:
+def find_run_to_score(team: Team, asked: Namespace, needs_scores: bool = True) -> tuple[Key, RunFolder]:
     """Return an owner's key and its run. Raise UsageError unless that is finished, and its team allows scores."""
     if team.terms.privacy is not None:
-        raise UsageError("a team with --epsilon has no scores: their messages would have no noise.")
+        raise UsageError("a team with --epsilon has no scores and no stage 2: their messages would have no noise.")
     key = find_key(team, asked.key, asked.listen)
     run = RunFolder(find_folder(team, key.name, asked))
-    if not team.terms.has_scores:
+    if needs_scores and not team.terms.has_scores:
         raise UsageError(f"{team.path} was made with --no_scores, so the owners have not kept what scores need.")
     if not run.stage1.is_finished:
         raise UsageError(f"there is no finished run in {run}: first run {spell_command('train', asked)}.")
@@ -295,13 +299,20 @@ def prune_owner(asked: Namespace) -> None:
     """Prune with the others, and print the team's verdict."""
     from decentralized.peers.pruning.pruning_request import read_pruning
 
-    pruning = read_pruning(asked.pruning_algorithm, asked.train_ratio)
-    key, run = find_run_to_score(read_team(asked.team), asked)
+    pruning = read_pruning(
+        asked.pruning_algorithm,
+        asked.train_ratio,
+        wrong_labels=asked.wrong_labels,
+        check_with=asked.check_with,
+        is_continued=asked.stage2_from == "stage1",
+        epochs=asked.stage2_epochs,
+    )
+    key, run = find_run_to_score(read_team(asked.team), asked, needs_scores=not pruning.is_cleaning)
     team, choices = open_team(asked)
     from decentralized.peers.owner_pruning import prune_together, publish_pruning
 
     with join_privately(team, key, run.path, choices) as owner:
-        prune_together(owner, pruning)
+        pruning = prune_together(owner, pruning)
         print("\n".join([*publish_pruning(owner, pruning), publish_report(run, owner.job.config)]), flush=True)
 
 

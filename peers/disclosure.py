@@ -44,13 +44,26 @@ MASKED_IN_PRUNING = (
     "the norms of these sums",
     "how many validation samples of each class you have, and how many of them the model recognizes",
     "how many of your samples seem harmful, also under random signs, and the total size of their influences",
-    "hits and losses of three models on your test samples, with their paired differences",
+    "hits and losses of up to four models on your test samples, with their paired differences",
 )
 RISK_OF_PRUNING = (
     "a gradient can reveal the classes and the last layer's inputs of its validation samples, and a fold may hold only "
     "five of other owners; if only some owners gave validation samples, the difference from the sums of 'train' and "
     "'score' shows the part of the rest; comparing the trainings can reveal which samples you removed"
 )
+IN_CORRECTING = (
+    "to all owners: your flags, whether you gave validation samples and have scores, and how many samples you keep",
+    "masked: how many labels you correct, and how many of your test labels are unchecked; hits and losses of the "
+    "models on your test samples; without a judge, how many validation samples of each class you have, and how many of "
+    "them the model recognizes",
+    "your corrections enter the new model, so comparing the trainings can reveal them",
+)
+JUDGE_SUMS = "sums of the judge's features of your training images, of their products, and by label"
+RISK_OF_JUDGE = (
+    "the total reveals the mean features of each class, and can reveal who is in a small team's data; the difference "
+    "from the sums of another run can expose the images or labels that have changed"
+)
+TWO_OWNERS = "with only two owners, masks hide nothing: each can subtract its own part from the total"
 PLANNED = 200  # rounds that are counted; the others are taken to be like them
 SHOWN = 100  # names of classes or columns
 DOMINANT_SHARE = 0.8  # of the samples in a masked sum
@@ -90,8 +103,10 @@ def describe_leaving(config: Config, own: OwnSamples, team: Team) -> list[str]:
         lines.append(f"  to {receivers}: your parameters in every round{derivatives}")
         if team.terms.has_scores and own.arrays.task.one_class:
             lines += describe_pruning_messages()
+        if own.arrays.task.one_class:
+            lines += describe_correcting_messages(own.arrays.pictures)
     if len(team.cards) == 2:
-        lines.append("  with only two owners, masks hide nothing: each can subtract its own part from the total")
+        lines.append(f"  {TWO_OWNERS}")
     lines.append("  messages depend on your samples and can reveal them: this is not private (docs/manual/peers.md)")
     return lines
 
@@ -99,11 +114,28 @@ def describe_leaving(config: Config, own: OwnSamples, team: Team) -> list[str]:
 def describe_pruning_messages() -> list[str]:
     """Return what the command 'prune' sends, and what that can reveal."""
     return [
-        "  with 'prune', the messages of two more trainings, with 'cascade' those of 'score', and:",
+        "  with 'prune', the messages of up to three more trainings, with 'cascade' those of 'score', and:",
         f"    to all owners: {'; '.join(OPEN_IN_PRUNING)}",
         f"    masked: {'; '.join(MASKED_IN_PRUNING)}",
         f"    {RISK_OF_PRUNING}",
     ]
+
+
+def describe_correcting_messages(has_images: bool) -> list[str]:
+    """Return what 'prune' sends with --wrong_labels or --check_with."""
+    lines = ["  with 'prune --wrong_labels', the messages of up to three more trainings, and:"]
+    lines += [f"    {item}" for item in IN_CORRECTING]
+    if has_images:
+        lines.append("  with 'prune --check_with', those counts of labels, and:")
+        lines.append("    to all owners: the checksum of the judge, and whether you can use it; never its name or path")
+        lines += [f"    masked, once for each judge: {JUDGE_SUMS}", f"    {RISK_OF_JUDGE}"]
+    return lines
+
+
+def describe_judge_sums(owners: int) -> list[str]:
+    """Return what an owner is told before it sends the sums of a judge."""
+    lines = [f"privacy   once for each judge, you send masked {JUDGE_SUMS}", f"          {RISK_OF_JUDGE}"]
+    return [*lines, f"          {TWO_OWNERS}"] if owners == 2 else lines
 
 
 def list_open_items(own: OwnSamples, team: Team) -> list[str]:
@@ -263,9 +295,11 @@ def check_room(job: TeamJob, traffic: Traffic, folder: Path) -> None:
 
 def describe_membership_risk(job: TeamJob) -> list[str]:
     """Return a line if the sums of a ridge regression show another owner who is in this owner's data."""
-    if load_protocol(job.config).has_steps:
-        return []
-    features = job.samples.shape[0]
+    return [] if load_protocol(job.config).has_steps else describe_exposed_samples(job, features=job.samples.shape[0])
+
+
+def describe_exposed_samples(job: TeamJob, features: int) -> list[str]:
+    """Return the same for the sums of so many features."""
     sizes = {k: outline.train for k, outline in job.outlines.items()}
     largest_other = max(size for k, size in sizes.items() if k != job.shares[0].owner)
     hidden_samples = sum(sizes.values()) - largest_other  # that owner can subtract its own part

@@ -1,4 +1,4 @@
-"""The pruning of one real owner: agree, score, select, train twice, and compare. The steps are in peers/pruning/.
+"""The pruning of one real owner: agree, choose, train again, and compare. The steps are in peers/pruning/.
 
 Each request takes a turn of the run's journal (exchange/post.py), also if it is refused. So the same command continues
 after any interruption, and a later pruning has other masks.
@@ -14,15 +14,32 @@ from pathlib import Path
 from typing import TypeVar
 
 import numpy as np
+from torch import Tensor
 
-from decentralized.peers.exchange.pools import TeamRefusal
+from decentralized.former_names import forward_names
+from decentralized.peers import disclosure
+from decentralized.peers.exchange.masks import TENSORS
+from decentralized.peers.exchange.pools import LinkedPool, TeamRefusal
 from decentralized.peers.exchange.post import FINISH, SCORE, TURN
+from decentralized.peers.learning.own_results import prepare_own_check
+from decentralized.peers.learning.team_job import TeamJob
+from decentralized.peers.learning.team_ridge import add_ridge_sums
 from decentralized.peers.learning.team_scores import score_own_samples
 from decentralized.peers.owner_run import OwnerRun
-from decentralized.peers.pruning import own_choice
+from decentralized.peers.owner_state import SentSums
+from decentralized.peers.pruning import own_choice, team_judge
 from decentralized.peers.pruning.own_choice import Selection
-from decentralized.peers.pruning.pruned_training import prune_job, share_kept_counts, train_pruned
-from decentralized.peers.pruning.pruning_request import Pruning, Request, check_same_flags, exchange_requests
+from decentralized.peers.pruning.own_labels import PICTURE, clean_own_labels, publish_own_check
+from decentralized.peers.pruning.pruned_training import derive_job, plan_trainings, share_kept_counts, train_pruned
+from decentralized.peers.pruning.pruning_request import (
+    NOT_LOADED,
+    Judge,
+    Pruning,
+    Request,
+    check_judges_work,
+    check_same_flags,
+    exchange_requests,
+)
 from decentralized.peers.pruning.stored_prunings import FIGURE
 from decentralized.peers.pruning.team_influence import TeamInfluence
 from decentralized.peers.pruning.team_verdict import PRUNED, Verdict, compare_models, describe_team_verdict
@@ -33,8 +50,14 @@ from decentralized.peers.pruning.validation_folds import (
     describe_shortage,
     is_hidden,
 )
+from decentralized.training.core.judge_features import check_judged_data
+from decentralized.training.labels.checked_run import has_photographs
+from decentralized.training.labels.label_check import judge_in_two_fits
+from decentralized.training.labels.sample_record import SampleRecord
 from decentralized.training.measuring.final_result import write_model
 from decentralized.training.protocols import find_derivative_obstacle, load_protocol
+from decentralized.training.storage.known_judges import find_entry
+from decentralized.training.trainer import Trainer
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.notes import NoteKind, get_kind
 from decentralized.utils.process.progress import say, within
@@ -42,25 +65,29 @@ from decentralized.utils.registry import AUTO
 from decentralized.utils.stored.checked_json import Record, read_json
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.formats import FORMAT
-from decentralized.utils.stored.run_files import write_json
+from decentralized.utils.stored.run_files import read_result, write_json
 from decentralized.utils.stored.score_files import read_scores
 from decentralized.utils.stored.sentences import REWEIGHTED
 from decentralized.utils.stored.tensor_files import Unfinished
 from decentralized.utils.wording import count_noun
 
 R = TypeVar("R", Selection, Verdict)
-REQUEST, CASCADE, INFLUENCE, COUNT, STAGE2, CONTROL, COMPARE = range(7)  # the phases of a turn
+REQUEST, CASCADE, INFLUENCE, COUNT, STAGE2, CONTROL, COMPARE = range(7)  # of a turn; a second control moves the last
 # In the folder of a pruning:
-TRAININGS = {STAGE2: "pruned", CONTROL: "random"}
+STAGE2_FOLDER = "pruned"
+CONTROL_FOLDERS = {"random": "random", "noprune": "all_samples"}
 SELECTION = "selection.json"
 VERDICT = RunFolder.verdict_path.name
 REMOVED = "removed.csv"
 
 
-def prune_together(owner: OwnerRun, pruning: Pruning) -> None:
-    """Make a pruning with the other owners and store its results, unless that is done."""
+def prune_together(owner: OwnerRun, pruning: Pruning) -> Pruning:
+    """Make a pruning with the other owners and store its results, unless that is done. Return it with its judge."""
+    if pruning.judge:
+        check_judged_data(owner.job.dataset)
+        pruning = dataclasses.replace(pruning, judge=identify_judge(pruning.judge.name, owner.run))
     if pruning.name not in owner.state.prunings:
-        if obstacle := find_pruning_obstacle(owner):
+        if obstacle := find_pruning_obstacle(owner, pruning):
             raise UsageError(obstacle)
         try:
             requests = agree_on_pruning(owner, pruning)
@@ -70,11 +97,21 @@ def prune_together(owner: OwnerRun, pruning: Pruning) -> None:
             raise
         end_turn(owner, pruning.name)
     first_phase = TURN * (owner.state.prunings.index(pruning.name) + 1)
-    for phase in CASCADE, INFLUENCE, STAGE2, CONTROL:  # nothing replays these
+    for phase in CASCADE, INFLUENCE, STAGE2, CONTROL, CONTROL + 1:  # nothing replays these
         owner.post.journal.delete_phase(first_phase + phase)
+    return pruning
 
 
-def find_pruning_obstacle(owner: OwnerRun) -> str | None:
+def identify_judge(name: str, run: RunFolder) -> Judge:
+    """Return a judge with its digest, or with the reason why it cannot be loaded."""
+    try:
+        entry = find_entry(name, run.path)
+    except UsageError as error:  # the others must learn of it, or they would wait
+        return Judge(name, failure=str(error))
+    return Judge(name, entry.label, entry.digest)
+
+
+def find_pruning_obstacle(owner: OwnerRun, pruning: Pruning | None = None) -> str | None:
     """Return why this run cannot be pruned now, or None."""
     job = owner.job
     if not job.dataset.task.one_class:
@@ -87,7 +124,14 @@ def find_pruning_obstacle(owner: OwnerRun) -> str | None:
         return "a pruning needs all owners of stage 1: make a team file with 'next --without', and train with it."
     if owner.is_at_scores() and owner.state.scored_without is None:
         return "the owners have begun to score: finish that with 'score', and prune afterwards."
-    return find_derivative_obstacle(job.config)
+    if pruning and pruning.is_continued and job.config.init == "per_worker":
+        return "--stage2_from stage1 needs common initial weights, unlike --init per_worker: remove the flag."
+    return None if pruning and pruning.is_cleaning else find_derivative_obstacle(job.config)
+
+
+def may_use_judge(owner: OwnerRun) -> bool:
+    """Return whether this team has photographs whose labels a pretrained judge could correct now."""
+    return has_photographs(owner.job) and find_pruning_obstacle(owner, Pruning("relabel", AUTO, True)) is None
 
 
 def agree_on_pruning(owner: OwnerRun, pruning: Pruning) -> dict[int, Request]:
@@ -102,10 +146,12 @@ def agree_on_pruning(owner: OwnerRun, pruning: Pruning) -> dict[int, Request]:
         requests = exchange_requests(request, owner.pool)
         if requests is not None:
             sent_flags = requests[owner.post.me].flags
+            failed_owners = [k for k, other in requests.items() if NOT_LOADED in other.flags]
             if sent_flags == pruning.flags:
+                check_judges_work(failed_owners, pruning.judge.failure if pruning.judge else "", owner.pool)
                 check_same_flags(requests, owner.pool)
                 return requests
-            if all(other.flags == sent_flags for other in requests.values()):
+            if not failed_owners and all(other.flags == sent_flags for other in requests.values()):
                 raise UsageError(f"the owners have begun another pruning: first finish it with {sent_flags}.")
         end_turn(owner)  # it held the request of an interrupted command
 
@@ -118,48 +164,118 @@ def run_pruning(owner: OwnerRun, pruning: Pruning, requests: Mapping[int, Reques
     # 1. Choose the validation samples that judge, and go back to the model of stage 1.
     sizes_N = [outline.val for outline in job.outlines.values()]
     judges = choose_judges(sizes_N, [request.has_checked_samples for request in requests.values()])
-    if pruning.share == AUTO and not judges.folds:
+    announce_pruning(pruning, judges, pool)
+    stage1 = owner.restore_stage1()
+    pool.enter(FINISH)
+    model_1D = stage1.model()
+    influence = None if pruning.is_cleaning else TeamInfluence(job, model_1D, judges, pool)
+    if influence:
+        owner.links.largest = max(owner.links.largest, influence.largest_message)
+
+    # 2. Check the labels, score and select. The choice is stored before the others learn its size, so a restart cannot
+    # change it.
+    if not (folder / SELECTION).is_file():
+        check = check_labels(owner, pruning.judge, stage1, model_1D, judges) if pruning.checks_labels else None
+        if influence:
+            cascade_m = score_by_cascade(owner, judges, requests, folder) if pruning.method == "cascade" else None
+            pool.enter(find_phase(owner, INFLUENCE))
+            scores_m = influence.score_samples() if cascade_m is None else cascade_m
+            selection = own_choice.select_own_samples(pruning, stage1, model_1D, scores_m, influence, check)
+        else:
+            assert check is not None
+            selection = clean_own_labels(pruning.method, check)
+        if check and not check.failure:
+            selection.notes.extend(publish_own_check(check, selection, folder))
+        write_record(folder / SELECTION, selection)
+    selection = read_record(folder / SELECTION, Selection)
+    pool.enter(find_phase(owner, COUNT))
+    counts_N = share_kept_counts(len(job.train_ids) - len(selection.removed), pool)
+    notes = (list_caveats(owner, judges) if influence else []) + selection.notes
+    corrected = 0
+    if pruning.checks_labels:
+        corrected, lines = count_labels(job, selection, pool)
+        notes += lines
+
+    # 3. Train stage 2 and its controls, unless stage 1 stands for them.
+    epochs = read_result(owner.run.stage1)["epochs"]
+    models, controls = [model_1D], {}
+    for place, training in enumerate(plan_trainings(job, epochs, pruning, selection, counts_N, corrected)):
+        method, second_job = training.data.origin.method, derive_job(job, training, model_1D)
+        name = CONTROL_FOLDERS.get(method, STAGE2_FOLDER)
+        with within(name):
+            phase = find_phase(owner, STAGE2 + place)
+            models.append(train_pruned(second_job, pool, phase, folder / name, stage1.notes))
+        if method in CONTROL_FOLDERS:
+            controls[method] = list(map(len, second_job.shards))
+        elif training.worker_weights != job.config.worker_weights:
+            notes.append(REWEIGHTED)
+    if len(models) > PRUNED:
+        write_model(job, owner.fleet, models[PRUNED], RunFolder(folder).model_path)
+
+    # 4. Only now are the models tested.
+    pool.enter(find_phase(owner, max(COMPARE, CONTROL + len(controls))))
+    verdict = compare_models(job, models, counts_N, pool, notes, controls)
+    write_record(folder / VERDICT, dataclasses.replace(verdict, pruning=pruning))
+
+
+def announce_pruning(pruning: Pruning, judges: Judges, pool: LinkedPool) -> None:
+    """Say what will be sent. Raise TeamRefusal where the validation samples are too few for the test of harm."""
+    if pruning.share == AUTO and not pruning.is_cleaning and not judges.folds:
         raise TeamRefusal(
             f"for --train_ratio auto, {describe_shortage(judges, pool.names)}: train a new run with more, or give a "
             "share such as --train_ratio 0.8."
         )
-    say("privacy   a pruning sends further sums, and how many samples you keep ('check --offline' lists them)")
-    if not is_hidden(judges.sizes_N, G=1):
+    if pruning.method == "relabel":
+        say("privacy   a correction sends further sums, and its labels enter the model ('check --offline' has more)")
+    else:
+        say("privacy   a pruning sends further sums, and how many samples you keep ('check --offline' lists them)")
+    if not pruning.is_cleaning and not is_hidden(judges.sizes_N, G=1):
         say("privacy   nearly all validation samples that judge are one owner's, so masks hardly hide their gradient")
-    stage1 = owner.restore_stage1()
-    pool.enter(FINISH)
-    model_1D = stage1.model()
-    influence = TeamInfluence(job, model_1D, judges, pool)
-    owner.links.largest = max(owner.links.largest, influence.largest_message)
+    if pruning.judge:
+        say("\n".join(disclosure.describe_judge_sums(len(pool.names))))
 
-    # 2. Score and select. The choice is stored before the others learn its size, so a restart cannot change it.
-    if not (folder / SELECTION).is_file():
-        cascade_m = score_by_cascade(owner, judges, requests, folder) if pruning.method == "cascade" else None
+
+def check_labels(
+    owner: OwnerRun, judge: Judge | None, stage1: Trainer, model_1D: Tensor, judges: Judges
+) -> SampleRecord:
+    """Return the check of the own labels by a pretrained judge, or else by stage 1. Test labels decide no other."""
+    pool = owner.pool
+    run = prepare_own_check(stage1, model_1D, pool, others=None)
+    if judge is None:
         pool.enter(find_phase(owner, INFLUENCE))
-        scores_m = influence.score_samples() if cascade_m is None else cascade_m
-        write_record(folder / SELECTION, own_choice.select_own_samples(pruning, stage1, model_1D, scores_m, influence))
-    selection = read_record(folder / SELECTION, Selection)
-    kept_ids = own_choice.list_kept_ids(job, selection)
-    pool.enter(find_phase(owner, COUNT))
-    counts_N = share_kept_counts(len(kept_ids), pool)
+        others = own_choice.count_recognized(owner.job, model_1D, judges.sizes_N[owner.post.me], pool)
+        return own_choice.try_check(run, lambda: judge_in_two_fits(dataclasses.replace(run, others=others))[1])
 
-    # 3. Train stage 2 and its control, unless no owner removes anything.
-    models = [model_1D]
-    notes = list_caveats(owner, judges) + selection.notes
-    if counts_N != job.whole_N.tolist():
-        control_ids = own_choice.draw_control_ids(job, owner.post.me, len(kept_ids))
-        for phase, ids in (STAGE2, kept_ids), (CONTROL, control_ids):
-            pruned_job = prune_job(job, ids, counts_N, is_auto=pruning.share == AUTO)
-            name = TRAININGS[phase]
-            with within(name):
-                models.append(train_pruned(pruned_job, pool, find_phase(owner, phase), folder / name, stage1.notes))
-        write_model(job, owner.fleet, models[PRUNED], RunFolder(folder).model_path)
-        if pruned_job.config.worker_weights != job.config.worker_weights:
-            notes.append(REWEIGHTED)
+    features_mF, own_sums = team_judge.compute_own_sums(run, judge, pool, find_phase(owner, REQUEST))
+    sent = next((sums for sums in owner.state.sent_sums if sums.judge == judge.digest), None)
+    if sent is None:
+        for line in disclosure.describe_exposed_samples(owner.job, features=features_mF.shape[1]):
+            say(line)
+        sent = SentSums(judge.digest, find_phase(owner, REQUEST), TENSORS.width * (own_sums.num_floats + 1))
+        owner.state.sent_sums = [*owner.state.sent_sums, sent]
+        owner.state.save(owner.run.path)
+        owner.links.largest = max(owner.links.largest, sent.size)
+    pool.enter(sent.phase, team_judge.SUMS)  # those of an earlier pruning come from the journal
+    total = add_ridge_sums([own_sums], pool)
+    return own_choice.try_check(run, lambda: team_judge.judge_own_labels(run, judge.name, features_mF, own_sums, total))
 
-    # 4. Only now are test samples read.
-    pool.enter(find_phase(owner, COMPARE))
-    write_record(folder / VERDICT, compare_models(job, models, counts_N, pool, notes))
+
+def count_labels(job: TeamJob, selection: Selection, pool: LinkedPool) -> tuple[int, list[str]]:
+    """Return how many labels the team corrects, and lines on these and on its unchecked test labels."""
+    own_unchecked = len(job.dataset.test_targets_m) if job.dataset.checks is None else 0
+    corrected, unchecked = pool.count([[len(selection.corrected), own_unchecked]]).tolist()
+    lines = []
+    if corrected:
+        labels = count_noun(corrected, "training label")
+        lines.append(f"the team corrects {labels}, of which {len(selection.corrected):,} are yours")
+    if unchecked:
+        tests = sum(outline.test for outline in job.outlines.values())
+        whose = ", among them all of yours" if own_unchecked and unchecked < tests else ""
+        lines.append(
+            f"{unchecked:,} of the team's {tests:,} test labels are unchecked{whose}: their mistakes lower all "
+            "accuracies, and can hide a gain (see --checked_labels)"
+        )
+    return corrected, lines
 
 
 def score_by_cascade(owner: OwnerRun, judges: Judges, requests: Mapping[int, Request], folder: Path) -> np.ndarray:
@@ -192,16 +308,22 @@ def publish_pruning(owner: OwnerRun, pruning: Pruning) -> list[str]:
         raise UsageError(f"{folder / VERDICT} was deleted, and the others have ended this pruning: restore it.")
     verdict = read_record(folder / VERDICT, Verdict)
     selection = read_record(folder / SELECTION, Selection)
-    own_choice.write_removed_rows(owner.job, selection, folder / REMOVED)
+    if pruning.method != "relabel":
+        own_choice.write_removed_rows(owner.job, selection, folder / REMOVED)
     lines = describe_team_verdict(verdict, pruning)
-    if len(verdict.team.losses) == 1:
-        return [*lines, f"model: {owner.run.stage1.model_path}"]
-    lines.append(f"model: {RunFolder(folder).model_path}")
-    lines.append(f"your {count_noun(len(selection.removed), 'removed sample')}: {folder / REMOVED}")
+    is_trained = len(verdict.team.losses) > PRUNED
+    lines.append(f"model: {RunFolder(folder).model_path if is_trained else owner.run.stage1.model_path}")
+    files = {"your cleaned data": RunFolder(folder).cleaned_path, "your likeliest mistakes": folder / PICTURE}
+    lines += [f"{title}: {path}" for title, path in files.items() if path.is_file()]
+    if not is_trained:
+        return lines
+    if pruning.method != "relabel":
+        lines.append(f"your {count_noun(len(selection.removed), 'removed sample')}: {folder / REMOVED}")
     if owner.job.config.plots:
         from decentralized.peers.pruning.own_loss_figure import plot_own_losses  # loads matplotlib
 
-        stages = [owner.run.stage1.path, *(folder / name for name in TRAININGS.values())]
+        stages = [owner.run.stage1.path, folder / STAGE2_FOLDER]
+        stages += [folder / CONTROL_FOLDERS[method] for method in verdict.controls]
         lines.append(f"loss curves: {plot_own_losses(stages, pruning, verdict, folder / FIGURE)}")
     return lines
 
@@ -225,3 +347,6 @@ def write_record(path: Path, record: Selection | Verdict) -> None:
 def read_record(path: Path, kind: type[R]) -> R:
     """Read what :func:`write_record` has written. Raise UsageError where it is damaged."""
     return Record(path, read_json(path)).convert(kind)
+
+
+forward_names(__name__)

@@ -23,7 +23,7 @@ from decentralized.peers.exchange.greeting import compare_run_names, greet_owner
 from decentralized.peers.exchange.journal import Journal
 from decentralized.peers.exchange.masked_rounds import MaskedPeerFleet
 from decentralized.peers.exchange.peer_fleet import PeerFleet
-from decentralized.peers.exchange.pools import LARGEST_RECORD, Disagreement, LinkedPool, TeamRefusal
+from decentralized.peers.exchange.pools import LARGEST_RELAYED, Disagreement, LinkedPool, TeamRefusal
 from decentralized.peers.exchange.post import AGREE, FINISH, SCORE, Post
 from decentralized.peers.learning import own_results
 from decentralized.peers.learning.old_model import compare_with_old_model
@@ -150,7 +150,7 @@ def connect_owner(
     """Yield the owner's links. Afterwards serve those that still need messages, and record the traffic."""
     links = open_links(
         team.cards, key, team.digest, folder / MAILBOXES, journal.position, listen=listen,
-        skip_after=team.terms.skip_after, without=frozenset(state.without), largest=2 * LARGEST_RECORD, tell=say,
+        skip_after=team.terms.skip_after, without=frozenset(state.without), largest=LARGEST_RELAYED, tell=say,
         versions=make_versions(team),
     )  # fmt: skip
     is_served = False
@@ -272,6 +272,7 @@ class OwnerRun:
         self.is_scored = team.terms.has_scores and find_derivative_obstacle(self.job.config) is None
         features = 0 if self.has_steps else self.job.samples.shape[0] + 1
         links.largest = max(links.largest, 2 * len(names) * self.fleet.rows_RD.nbytes + 8 * features**2)
+        links.largest = max([links.largest, *(sums.size for sums in state.sent_sums)])
         self._own, self._is_said = own, False
         if not run.agreed_path.is_file():
             self.say_agreement()

@@ -20,13 +20,22 @@ from decentralized.utils.stored.run_files import write_json
 FILE = "owner.json"
 
 
+@dataclass(frozen=True)
+class SentSums:
+    """Say in which ``phase`` of the journal the ridge sums of a ``judge`` are, and how many bytes they have."""
+
+    judge: str
+    phase: Count
+    size: Count
+
+
 @dataclass
 class OwnerState:
     """Hold the digest of the ``team`` and the name of the ``owner``; the ``attempt`` to agree, with its ``nonce`` and,
     once all have greeted, the digest of the own ``data``; the owners that the run goes on ``without``, the position
     ``since`` which it does, and those ``before`` it; the bytes of earlier commands; and without whom it has
     scored, once it has. ``is_cleaned``: its journal is deleted. ``prunings``: the name of each request to prune that
-    has ended, or '' where it was refused."""
+    has ended, or '' where it was refused. ``sent_sums``: of each judge."""
 
     team: str
     owner: str
@@ -42,6 +51,7 @@ class OwnerState:
     scored_without: Ids | None = None
     is_cleaned: bool = False
     prunings: Annotated[list[str], Key(default=[])] = dataclasses.field(default_factory=list)
+    sent_sums: Annotated[list[SentSums], Key(default=[])] = dataclasses.field(default_factory=list)
 
     def is_pruning(self, journal: Journal) -> bool:
         """Return whether a pruning has begun, and can still be finished."""

@@ -8,6 +8,9 @@ from decentralized.data.tables.table_files import one_line
 from decentralized.pruning.cleaned_run import count_suspects, retrain_cleaned
 from decentralized.pruning.publishing import publish_run
 from decentralized.pruning.removal_reasons import publish_checked_data
+from decentralized.pruning.stage2.stage2_plan import can_stage1_stand_in
+from decentralized.pruning.stage2.stage2_record import Origin
+from decentralized.pruning.stage2.stage2_settings import read_basis
 from decentralized.training.core.data_split import load_data
 from decentralized.training.labels.earlier_corrections import tabulate_for_review
 from decentralized.training.labels.label_check import check_task
@@ -37,11 +40,10 @@ def clean_labels(config: PruningConfig, action: str) -> dict[str, Any]:
         publish_checked_data(stage1, check)
     results = {}
     is_blind = check.judge is not None and check.judge.is_blind
-    has_further_epochs = config.is_continued and config.stage2_epochs is not None
     is_needed = RunFolder(stage1.folder).is_seed  # a comparison over seeds needs every seed
     if count_suspects(check) or is_needed or (action == "relabel" and can_refit(check.run.job) and not is_blind):
         results["comparison"] = retrain_cleaned(stage1, check, action)
-    elif has_further_epochs and stage1.job.execution.rules.has_epochs_without_corrections:
+    elif not can_stage1_stand_in(read_basis(stage1), Origin(action, 1.0, cleaning=action)):
         print("no training label is called wrong, so stage 2 only continues the training")
         results["comparison"] = retrain_cleaned(stage1, check, action)
     else:

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -19,10 +21,11 @@ from decentralized.pruning.kept_samples import describe_unsound
 from decentralized.pruning.retraining import train_control
 from decentralized.pruning.rules.stored_harm import examine_run
 from decentralized.pruning.selections import find_missing_need
-from decentralized.pruning.stage2 import stage2_plan
+from decentralized.pruning.stage2 import placed_plan, stage2_course, stage2_plan
 from decentralized.pruning.stage2.legacy import is_control_reweighted
 from decentralized.pruning.stage2.stage2_record import Origin, Stage2, describe_cleaning
 from decentralized.pruning.stage2.stage2_run import Trained, train_by_plan
+from decentralized.pruning.stage2.stage2_settings import read_basis
 from decentralized.training.core.new_labels import format_new_labels
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.grid import take_flags
@@ -79,31 +82,31 @@ class Plan(NamedTuple):
     files: Mapping[str, str | bytes]
 
 
-def plan_training(stage1: Stage1 | FinishedRun, stage2: Stage2) -> Plan:
-    plan = stage2_plan.resolve_plan(stage1, stage2)
+def plan_training(stage1: FinishedRun, stage2: Stage2) -> Plan:
+    plan = placed_plan.resolve_plan(stage1, stage2)
     return Plan(plan.run_dir, plan.record, plan.files)
 
 
-def _complete(stage1: Stage1 | FinishedRun, plan: Plan) -> stage2_plan.TrainingPlan:
-    return stage2_plan.complete_plan(stage1, Stage2(Origin("", 1.0)), *plan)
+def _complete(stage1: FinishedRun, plan: Plan) -> placed_plan.TrainingPlan:
+    return placed_plan.complete_plan(stage1, Stage2(Origin("", 1.0)), *plan)
 
 
-def train_planned(stage1: Stage1 | FinishedRun, plan: Plan, reuse: bool) -> Trained:
+def train_planned(stage1: FinishedRun, plan: Plan, reuse: bool) -> Trained:
     return train_by_plan(stage1, _complete(stage1, plan), reuse)
 
 
-def is_needless(stage1: Stage1 | FinishedRun, plan: Plan) -> bool:
+def is_needless(stage1: FinishedRun, plan: Plan) -> bool:
     return _complete(stage1, plan).is_needless
 
 
-def train_random_control(stage1: Stage1 | FinishedRun, stage2: Stage2) -> Trained | None:
-    data = stage2_plan.draw_random_control(stage1, stage2) if stage1.config.control else None
-    return train_control(stage1, stage2_plan.resolve_plan(stage1, data)) if data else None
+def train_random_control(stage1: FinishedRun, stage2: Stage2) -> Trained | None:
+    data = draw_random_control(stage1, stage2) if stage1.config.control else None
+    return train_control(stage1, placed_plan.resolve_plan(stage1, data)) if data else None
 
 
-def train_for_equal_steps(stage1: Stage1 | FinishedRun) -> Trained | None:
+def train_for_equal_steps(stage1: FinishedRun) -> Trained | None:
     plan = _complete(stage1, Plan(stage1.folder, {"is_reweighted": is_control_reweighted(stage1)}, {}))
-    return train_control(stage1, stage2_plan.derive_full_control(stage1, plan))
+    return train_control(stage1, placed_plan.derive_full_control(stage1, plan))
 
 
 def plan_stage2(stage1: Stage1, method: str, ratio: Share, ids: Tensor) -> Plan:
@@ -112,7 +115,7 @@ def plan_stage2(stage1: Stage1, method: str, ratio: Share, ids: Tensor) -> Plan:
 
 
 def train_stage2(
-    stage1: Stage1 | FinishedRun, run_dir: Path, pruning: dict[str, Any], files: Mapping[str, str | bytes], reuse: bool
+    stage1: FinishedRun, run_dir: Path, pruning: dict[str, Any], files: Mapping[str, str | bytes], reuse: bool
 ) -> Trained:
     """Train or finish the stage 2 of :func:`plan_stage2`."""
     return train_planned(stage1, Plan(run_dir, pruning, files), reuse)
@@ -147,8 +150,29 @@ def measure_influences(stage1: Stage1) -> np.ndarray:
     return examine_run(stage1).influences_mG
 
 
-def print_doubt(stage1: Stage1 | FinishedRun, comparison: dict[str, Any]) -> None:
+def print_doubt(stage1: FinishedRun, comparison: dict[str, Any]) -> None:
     """Name kfac where it suits the network better than the method of a pruning. The report has the reasons."""
     limits = None if comparison["algorithm"] in UNSCORED else load_method(str(stage1.config.prunes_by)).limits
     if limits and limits.is_influence and limits.needs_smooth_training and has_advice(stage1) and is_deep(stage1.job):
         print("for deep networks, try --pruning_algorithm kfac")
+
+
+def resolve_epochs(stage1: FinishedRun) -> float | None:
+    return stage2_course.choose_epochs(read_basis(stage1))
+
+
+def shrink_schedule(stage1: FinishedRun, epochs: float) -> dict[str, Any]:
+    return stage2_course.fit_schedule(read_basis(stage1), epochs)
+
+
+def is_trained_alike(stage1: FinishedRun) -> bool:
+    return stage2_plan.can_stage1_stand_in(read_basis(stage1), Origin("if", AUTO))
+
+
+def draw_random_control(stage1: FinishedRun, stage2: Stage2) -> Stage2 | None:
+    return stage2_plan.draw_random_data(stage1.job, stage2, partial(placed_plan.draw_share, stage1))
+
+
+def derive_random_control(stage1: FinishedRun, plan: placed_plan.TrainingPlan) -> placed_plan.TrainingPlan | None:
+    data = draw_random_control(stage1, plan.data) if stage1.config.control else None
+    return data and placed_plan.place_random_control(stage1, replace(plan, data=data))

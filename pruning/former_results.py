@@ -17,13 +17,15 @@ from decentralized.pruning.removal_reasons import add_last_removals, publish_rec
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.labels import label_check, legacy, pruning_doubts
 from decentralized.training.labels.checked_run import CheckedRun
-from decentralized.training.labels.record_store import Run, load_record, read_parts, read_record
+from decentralized.training.labels.record_store import load_record, read_parts, read_record
 from decentralized.training.labels.returned import given_back
 from decentralized.training.labels.sample_record import SampleRecord
-from decentralized.training.scoring.stage1 import Stage1
+from decentralized.training.scoring.stage1 import FinishedRun, Stage1
 from decentralized.utils.stored.tensor_files import write_tensors
 
 LabelCheck = SampleRecord
+
+Run = FinishedRun
 
 
 class LabelDoubts(NamedTuple):
@@ -60,7 +62,7 @@ def load_doubts(stage1: Stage1) -> LabelDoubts:
 judge_labels = load_doubts
 
 
-def check_training_labels(run: Run) -> SampleRecord:
+def check_training_labels(run: FinishedRun) -> SampleRecord:
     if not run.job.execution.rules.has_one_label_check:
         return legacy.check_as_format_12(run)
     return label_check.check_labels(run, has_test=False)
@@ -81,16 +83,16 @@ def list_suggestions(check: SampleRecord) -> Suggestions:
     return Suggestions(*given_back.list_corrected_labels(check))
 
 
-def locate_suggestions(run: Run) -> Path:
+def locate_suggestions(run: FinishedRun) -> Path:
     return legacy.locate_old_cache(run, "labels")
 
 
-def write_suggestions(run: Run, suggestions: Suggestions) -> None:
+def write_suggestions(run: FinishedRun, suggestions: Suggestions) -> None:
     tensors = {name: torch.from_numpy(values_s) for name, values_s in suggestions._asdict().items()}
     write_tensors(locate_suggestions(run), tensors)
 
 
-def read_suggestions(run: Run) -> Suggestions:
+def read_suggestions(run: FinishedRun) -> Suggestions:
     stored = read_parts(run).get("labels")
     return Suggestions(**stored) if stored else list_suggestions(read_record(run))
 
@@ -116,10 +118,10 @@ def _make_record(job: Job, folder: Path, suggestions: Suggestions, removals: Map
     return replace(legacy.apply_suggestions(record, *suggestions), removals=removals)
 
 
-def publish_data(run: Run, suggestions: Suggestions) -> list[str]:
+def publish_data(run: FinishedRun, suggestions: Suggestions) -> list[str]:
     return publish_record(run, legacy.apply_suggestions(read_record(run), *suggestions))
 
 
-def explain_removals(run: Run, suggestions: Suggestions) -> Mapping[int, str] | None:
+def explain_removals(run: FinishedRun, suggestions: Suggestions) -> Mapping[int, str] | None:
     record = legacy.apply_suggestions(read_record(run), *suggestions)
     return add_last_removals(run, replace(record, removals=None)).removals

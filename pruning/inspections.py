@@ -61,6 +61,6 @@ def inspect_stage1(stage1: Stage1) -> dict[str, Any]:
     return results
 
 
-def has_advice(stage1: Stage1 | FinishedRun) -> bool:
+def has_advice(stage1: FinishedRun) -> bool:
     """Return whether the results of a run come with advice. Several seeds get it once, in their summary."""
     return bool(stage1.config.stage1_dir) or not RunFolder(stage1.folder).is_seed

@@ -10,8 +10,8 @@ from scipy.stats import fisher_exact
 from decentralized.training.core.judge_features import choose_training_side
 from decentralized.training.labels.label_listing import has_seen_tests
 from decentralized.training.labels.pretrained_judge import CHANCE
-from decentralized.training.labels.record_store import Run
 from decentralized.training.labels.sample_record import SampleRecord
+from decentralized.training.scoring.stage1 import FinishedRun
 from decentralized.utils.args import Config, PartitionFlags, ShardFlags
 from decentralized.utils.config.data_flags import ColumnFlags
 from decentralized.utils.config.fields import select_group
@@ -25,7 +25,7 @@ from decentralized.utils.stored.sentences import is_unchanged
 SAME_SAMPLES = "checked_labels image_fit val_fraction max_train seed num_workers device results_dir".split()
 
 
-def advise_judge_network(run: Run, check: SampleRecord, comparison: dict[str, Any] | None = None) -> list[str]:
+def advise_judge_network(run: FinishedRun, check: SampleRecord, comparison: dict[str, Any] | None = None) -> list[str]:
     """Return the commands that lead to the best model's predictions. ``comparison``: of the new model."""
     judge = check.judge
     if judge is None or judge.is_blind or check.are_checks_picked:
@@ -46,7 +46,7 @@ def advise_judge_network(run: Run, check: SampleRecord, comparison: dict[str, An
     ]
 
 
-def compare_with_model(run: Run, check: SampleRecord, comparison: dict[str, Any] | None) -> str:
+def compare_with_model(run: FinishedRun, check: SampleRecord, comparison: dict[str, Any] | None) -> str:
     """Return why the judge's network may be the better model, or nothing."""
     assert check.judge is not None
     tests, judge_accuracy = len(run.job.dataset.test_targets_m), check.judge.test_accuracy
@@ -64,7 +64,7 @@ def format_prediction(model: Path) -> str:
     return f"python -m decentralized predict {quote_word(model)} FILES"
 
 
-def name_new_run(run: Run) -> str:
+def name_new_run(run: FinishedRun) -> str:
     """Return a name that no run has."""
     folder = RunFolder(run.folder.resolve()).unpruned
     own_name = f"{folder.path.parent.name}_{folder.path.name}" if folder.is_seed else folder.path.name
@@ -76,7 +76,7 @@ def name_new_run(run: Run) -> str:
     return name
 
 
-def list_data_flags(run: Run) -> dict[str, Any]:
+def list_data_flags(run: FinishedRun) -> dict[str, Any]:
     """Return the flags that give the samples of a run, without those that have their defaults."""
     config = run.config
     values = {"dataset_name": config.dataset_name, "dataset_path": config.dataset_path}

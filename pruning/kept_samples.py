@@ -20,11 +20,10 @@ from decentralized.pruning.rules.lone_samples import add_second_samples, list_lo
 from decentralized.pruning.rules.request import Request
 from decentralized.pruning.rules.stored_harm import load_harm
 from decentralized.pruning.rules.ties import describe_ties
-from decentralized.pruning.rules.triage import FEWEST_OF_WORKER, keep_sound, store_marks
-from decentralized.pruning.stage2.legacy import match_counts
-from decentralized.pruning.stage2.stage2_course import configure_stage2
+from decentralized.pruning.rules.triage import keep_sound, store_marks
+from decentralized.pruning.stage2.stage2_plan import draw_as_many
 from decentralized.pruning.stage2.stage2_record import Origin, Stage2, count_steps_and_folds, find_controlled_method
-from decentralized.training.core.prepared_job import Job
+from decentralized.pruning.stage2.stage2_settings import configure_stage2
 from decentralized.training.labels.label_listing import describe_counts, list_caveats
 from decentralized.training.labels.pruning_doubts import suspect_labels
 from decentralized.training.labels.record_store import load_record
@@ -117,17 +116,6 @@ def keep_as_many(stage1: Stage1, random_n: Tensor) -> Tensor:
     sound_ids = keep_sound(stage1, method, scores_n)
     random_n = random_n.where(stage1.job.sample_weights_n > 0, torch.inf)  # both keep the samples without weight
     return draw_as_many(stage1.job, sound_ids, random_n)
-
-
-def draw_as_many(job: Job, kept_ids: Tensor, random_n: Tensor) -> Tensor:
-    """Return as many training samples as ``kept_ids``, by the highest random numbers. No worker is emptied."""
-    if not job.execution.rules.has_uniform_control:
-        return match_counts([shard.sort().values for shard in job.shards], kept_ids, random_n)
-    random_n = random_n.clone()
-    for shard in job.shards:
-        random_n[shard[random_n[shard].argsort(descending=True, stable=True)[:FEWEST_OF_WORKER]]] = torch.inf
-    ids = job.train_ids
-    return ids[random_n[ids].argsort(descending=True, stable=True)[: len(kept_ids)]].sort().values
 
 
 def list_unsound(stage1: Stage1, method: str, selection: str, scores_n: Tensor) -> tuple[np.ndarray, np.ndarray]:

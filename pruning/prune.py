@@ -21,7 +21,7 @@ from decentralized.pruning.retraining import train_again, train_and_compare, tra
 from decentralized.pruning.rules.request import select_best
 from decentralized.pruning.rules.stored_harm import explain_missing_harm
 from decentralized.pruning.score_table import write_score_table
-from decentralized.pruning.stage2.stage2_plan import derive_full_control, resolve_plan
+from decentralized.pruning.stage2.placed_plan import derive_full_control, resolve_plan
 from decentralized.pruning.stage2.stage2_record import describe_check_failure, describe_selection
 from decentralized.pruning.stage2.stage2_run import Trained, train_by_plan
 from decentralized.pruning.stage2.stage_comparison import describe_judging, describe_training_change

@@ -33,7 +33,7 @@ from decentralized.utils.stored.sentences import (
 )
 
 
-def publish_run(stage1: Stage1 | FinishedRun, results: dict[str, Any], check: SampleRecord | None = None) -> None:
+def publish_run(stage1: FinishedRun, results: dict[str, Any], check: SampleRecord | None = None) -> None:
     """Write the user's files, print the comparison, and draw the figures and the report of one seed.
     ``check``: the label check of a correction."""
     config, method = stage1.config, stage1.config.prunes_by
@@ -59,7 +59,7 @@ def publish_run(stage1: Stage1 | FinishedRun, results: dict[str, Any], check: Sa
     publish_results(stage1)
 
 
-def print_comparison(stage1: Stage1 | FinishedRun, comparison: dict[str, Any], smaller: dict[str, Any] | None) -> None:
+def print_comparison(stage1: FinishedRun, comparison: dict[str, Any], smaller: dict[str, Any] | None) -> None:
     """Print the table, the verdict and the new models. ``smaller``: the comparison of a further share."""
     print(describe_comparison(comparison, has_advice(stage1), smaller))
     print(describe_new_model(stage1, comparison))
@@ -69,19 +69,19 @@ def print_comparison(stage1: Stage1 | FinishedRun, comparison: dict[str, Any], s
         print(f"model on {format_share(smaller['ratio'])}: {locate_new_model(stage1.folder, smaller)}")
 
 
-def describe_new_model(stage1: Stage1 | FinishedRun, comparison: dict[str, Any]) -> str:
+def describe_new_model(stage1: FinishedRun, comparison: dict[str, Any]) -> str:
     """Return the line with the folder that predict, export and dl.open take."""
     return f"model: {stage1.run_dir if is_unchanged(comparison) else locate_new_model(stage1.folder, comparison)}"
 
 
-def describe_setback(stage1: Stage1 | FinishedRun, comparison: dict[str, Any]) -> str:
+def describe_setback(stage1: FinishedRun, comparison: dict[str, Any]) -> str:
     """Return a line if the new model is significantly worse than stage 1."""
     lead = comparison["refits"]["stage2"]["lead"] if comparison.get("refits") else comparison["over_stage1"]
     is_worse = lead is not None and describe_relation(lead, Metric.of(stage1.summary)) == WORSE
     return f"this model is significantly worse than stage 1: {stage1.run_dir}" if is_worse else ""
 
 
-def publish_results(stage1: Stage1 | FinishedRun) -> None:
+def publish_results(stage1: FinishedRun) -> None:
     """Write the report, and print where the scores and the figures are."""
     config = stage1.config
     if has_advice(stage1) and (config.prunes_by or config.sweep):
@@ -122,7 +122,7 @@ def summarize(folder: Path, results: list[dict[str, Any]], plots: bool) -> None:
         print(f"results: {folder}{describe_old_report(folder)}")
 
 
-def draw(stage1: Stage1 | FinishedRun, results: dict[str, Any], method: str | None, run_dir: Path | None) -> None:
+def draw(stage1: FinishedRun, results: dict[str, Any], method: str | None, run_dir: Path | None) -> None:
     """Draw the figures of what a command recorded, unless they are up to date. ``run_dir``: its stage 2."""
     from decentralized.visualization.plots.figures import plot_folder, update_plots
 

@@ -18,7 +18,7 @@ from decentralized.pruning.row_changes import (
     write_verdicts,
 )
 from decentralized.training.labels.legacy import apply_suggestions
-from decentralized.training.labels.record_store import Run, read_parts, read_record, store_parts
+from decentralized.training.labels.record_store import read_parts, read_record, store_parts
 from decentralized.training.labels.returned.given_back import write_user_files
 from decentralized.training.labels.sample_record import SampleRecord
 from decentralized.training.scoring.stage1 import FinishedRun, Stage1
@@ -30,7 +30,7 @@ from decentralized.utils.stored.run_files import read_json
 from decentralized.utils.stored.sentences import is_unchanged
 
 
-def publish_record(run: Run, record: SampleRecord) -> list[str]:
+def publish_record(run: FinishedRun, record: SampleRecord) -> list[str]:
     """Write cleaned.csv and to_check.csv, and return lines that name them."""
     record = replace(record, changes=inherit_changes(run))
     write_verdicts(run, record)
@@ -44,7 +44,7 @@ def publish_record(run: Run, record: SampleRecord) -> list[str]:
     return write_user_files(record)
 
 
-def keep_judged_labels(run: Run, record: SampleRecord) -> None:
+def keep_judged_labels(run: FinishedRun, record: SampleRecord) -> None:
     """Copy cleaned.csv if it has the labels of a judge, and another check is about to replace them."""
     usual_path = RunFolder(run.folder).cleaned_path
     path = find_unedited(usual_path)
@@ -59,14 +59,14 @@ def keep_judged_labels(run: Run, record: SampleRecord) -> None:
     store_parts(run, {"cleaned": {"judge": judge}})
 
 
-def read_named_judge(run: Run, cleaned_path: Path) -> str:
+def read_named_judge(run: FinishedRun, cleaned_path: Path) -> str:
     """Return the judge that the reasons in a cleaned.csv of an older version name, or nothing."""
     has_file = run.job.dataset.pictures and cleaned_path.is_file()
     named = has_file and re.search(r"\(judge: ((?:hf|timm):.*?)\)", cleaned_path.read_text(encoding="utf-8"))
     return replace(run.config, check_with=named[1]).judge if named else ""
 
 
-def add_last_removals(run: Run, record: SampleRecord) -> SampleRecord:
+def add_last_removals(run: FinishedRun, record: SampleRecord) -> SampleRecord:
     """Return the record with the samples that the last model lacks, for the reasons that applied then."""
     comparison = read_json(RunFolder(run.folder).last_comparison_path)
     is_stage1_last = read_parts(run).get("last model", {}).get("is_stage1")
@@ -82,7 +82,7 @@ def add_last_removals(run: Run, record: SampleRecord) -> SampleRecord:
     return replace(record, removals=removals, changes={**record.changes, **removed})
 
 
-def remember_changes(run: Run, comparison: dict[str, Any] | None) -> None:
+def remember_changes(run: FinishedRun, comparison: dict[str, Any] | None) -> None:
     """Store what a classifier's new model has trained on. Without a comparison, that model is stage 1."""
     if not run.job.dataset.task.one_class:
         return
@@ -106,7 +106,7 @@ def publish_pruned_data(stage1: Stage1) -> list[str]:
     return publish_record(stage1, read_used_record(stage1))
 
 
-def read_used_record(stage1: Run) -> SampleRecord:
+def read_used_record(stage1: FinishedRun) -> SampleRecord:
     """Return the stored record with the check that a stage 2 has used, if there is one."""
     record = read_record(stage1)
     if stage1.config.check_with and not record.has_check:  # the flag had no effect

@@ -12,11 +12,11 @@ from typing import Any, NamedTuple
 from decentralized.former_names import forward_names
 from decentralized.pruning.removal_reasons import remember_changes
 from decentralized.pruning.stage2.continuation import suggest_continuing
-from decentralized.pruning.stage2.stage2_plan import Plans, TrainingPlan, resolve_plan, resolve_plans
+from decentralized.pruning.stage2.placed_plan import Plans, TrainingPlan, resolve_plan, resolve_plans
 from decentralized.pruning.stage2.stage2_record import Stage2
 from decentralized.pruning.stage2.stage2_run import Trained, train_by_plan
 from decentralized.pruning.stage2.stage_comparison import compare_stages
-from decentralized.training.scoring.stage1 import FinishedRun, Stage1
+from decentralized.training.scoring.stage1 import FinishedRun
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.progress import within
 from decentralized.utils.registry import AUTO
@@ -35,7 +35,7 @@ class Controls(NamedTuple):
 
 
 def train_and_compare(
-    stage1: Stage1 | FinishedRun,
+    stage1: FinishedRun,
     stage2: Stage2,
     reuse: bool = True,
     controls: Controls | None = None,
@@ -73,12 +73,12 @@ def train_and_compare(
     return comparison
 
 
-def train_again(stage1: Stage1 | FinishedRun, stage2: Stage2, reuse: bool = True) -> Trained:
+def train_again(stage1: FinishedRun, stage2: Stage2, reuse: bool = True) -> Trained:
     """Train a stage 2 that gets no comparison of its own: a control, or a point of a sweep."""
     return train_by_plan(stage1, resolve_plan(stage1, stage2), reuse)
 
 
-def train_control(stage1: Stage1 | FinishedRun, plan: TrainingPlan | None) -> Trained | None:
+def train_control(stage1: FinishedRun, plan: TrainingPlan | None) -> Trained | None:
     """Train a control, if there is one."""
     if plan is None:
         return None

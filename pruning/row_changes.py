@@ -14,10 +14,10 @@ import numpy as np
 
 from decentralized.pruning.stage2.folders import read_pruning
 from decentralized.training.core.new_labels import read_new_labels
-from decentralized.training.labels.record_store import Run
 from decentralized.training.labels.returned.row_verdicts import judge_rows
 from decentralized.training.labels.sample_record import RowChange, SampleRecord
 from decentralized.training.scoring.own_methods import strip_code
+from decentralized.training.scoring.stage1 import FinishedRun
 from decentralized.utils.digest import digest_json
 from decentralized.utils.errors import UsageError
 from decentralized.utils.registry import get_selection_entry
@@ -29,7 +29,7 @@ Changes = dict[int, RowChange]
 EARLIER, LEFT_OUT = "earlier pruning", "left out"
 
 
-def list_changes(run: Run, record: SampleRecord, comparison: dict[str, Any]) -> Changes:
+def list_changes(run: FinishedRun, record: SampleRecord, comparison: dict[str, Any]) -> Changes:
     """Return the rows that the stage 2 of a comparison lacks, and those whose label is in question."""
     kept = np.concatenate(read_partition(run.folder / comparison["runs"]["stage2"][0]))
     removed = np.setdiff1d(run.job.train_ids.numpy(), kept)
@@ -42,7 +42,7 @@ def list_changes(run: Run, record: SampleRecord, comparison: dict[str, Any]) -> 
     return {i: row for i, row in rows.items() if row.removal_reason or row.label_reason or row.given_label is not None}
 
 
-def inherit_changes(run: Run) -> Changes:
+def inherit_changes(run: FinishedRun) -> Changes:
     """Return what earlier stages and ``--new_labels`` have changed before this run."""
     is_stage2 = RunFolder(run.run_dir.resolve()).is_stage2
     changes = recall_changes(run.run_dir) if is_stage2 else list_left_out(run)
@@ -73,7 +73,7 @@ def recall_changes(stage2: Path) -> Changes:
     return changes
 
 
-def list_left_out(run: Run) -> Changes:
+def list_left_out(run: FinishedRun) -> Changes:
     """Return the samples that the user's lists have kept out of stage 1."""
     job = run.job
     dropped = job.train_ids[job.sample_weights_n[job.train_ids] == 0]
@@ -84,12 +84,12 @@ def list_left_out(run: Run) -> Changes:
     return {i: RowChange(LEFT_OUT, remover) for i, remover in removers.items()}
 
 
-def write_verdicts(run: Run, record: SampleRecord) -> None:
+def write_verdicts(run: FinishedRun, record: SampleRecord) -> None:
     """Store the verdicts of a run, whose record has the inherited changes."""
     write_changes(RunFolder(run.folder).locate_changes(run.final_state[:12]), judge_rows(record))
 
 
-def list_earlier_removals(run: Run) -> list[int]:
+def list_earlier_removals(run: FinishedRun) -> list[int]:
     """List the samples of stage 1 that a stage 2 lacks, if this run is one."""
     folder = RunFolder(run.folder.resolve())
     stage1 = folder.unpruned.stage1

@@ -11,7 +11,7 @@ from decentralized.training.scoring.stage1 import FinishedRun, Stage1
 
 
 def publish_stage2(
-    stage1: Stage1 | FinishedRun, comparison: dict[str, Any] | None, check: SampleRecord | None = None
+    stage1: FinishedRun, comparison: dict[str, Any] | None, check: SampleRecord | None = None
 ) -> list[str]:
     """Write scores.csv, cleaned.csv and to_check.csv. Return lines that name the last two.
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from decentralized.pruning.stage2.folders import SMALL_SHARE
-from decentralized.pruning.stage2.stage2_plan import has_full_control, has_random_control
+from decentralized.pruning.stage2.placed_plan import has_full_control, has_random_control
 from decentralized.pruning.stage2.stage2_record import Origin
 from decentralized.training.storage.resolve import find_pruning_folder
 from decentralized.utils.config.pruning_flags import PruningConfig

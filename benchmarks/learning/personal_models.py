@@ -77,7 +77,7 @@ def train_fleet(words: list[str], folder: Path) -> tuple[Job, Fleet]:
     run = open_finished_run(parse(PruningConfig, ["--stage1_dir", str(folder), "--quiet"], ""))
     fleet = run.job.make_fleet()
     load_protocol(run.job.config).start(fleet, run.job)
-    checkpoint.restore(fleet, run.final.tensors)
+    checkpoint.restore(fleet, run.read_final().tensors)
     return run.job, fleet
 
 

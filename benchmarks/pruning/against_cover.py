@@ -23,7 +23,7 @@ from decentralized.benchmarks.pruning.against_chance import SHARE, retrain, trai
 from decentralized.benchmarks.scores.stages import open_stages, parse_temporary
 from decentralized.benchmarks.tables import Table
 from decentralized.pruning.kept_samples import select_kept_samples
-from decentralized.pruning.stage2.stage2_course import configure_stage2
+from decentralized.pruning.stage2.stage2_settings import configure_stage2
 from decentralized.training.scoring.stage1 import Stage1
 from decentralized.training.setup.build import build
 from decentralized.utils.stored.run_result import Metric

@@ -16,7 +16,7 @@ from decentralized.benchmarks.common import cell
 from decentralized.benchmarks.harness import FurtherOptions, Report, benchmark
 from decentralized.benchmarks.tables import Table
 from decentralized.pruning.prune import run_stage2
-from decentralized.pruning.stage2.stage2_plan import resolve_plan
+from decentralized.pruning.stage2.placed_plan import resolve_plan
 from decentralized.pruning.stage2.stage2_record import Origin, Stage2
 from decentralized.pruning.stage2.stage2_run import train_by_plan
 from decentralized.training.runner import each_seed

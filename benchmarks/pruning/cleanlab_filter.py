@@ -21,7 +21,7 @@ from decentralized.benchmarks.pruning.people_labels import has_wrong_label
 from decentralized.benchmarks.tables import Table
 from decentralized.pruning.kept_samples import select_kept_samples
 from decentralized.pruning.prune import run_stage2
-from decentralized.pruning.stage2.stage2_plan import resolve_plan
+from decentralized.pruning.stage2.placed_plan import resolve_plan
 from decentralized.pruning.stage2.stage2_record import Origin, Stage2
 from decentralized.pruning.stage2.stage2_run import train_by_plan
 from decentralized.training.scoring.stage1 import Stage1, open_stage1

@@ -9,7 +9,7 @@ Legend: R values, G points of the grid.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Generator, Sequence
 from typing import Any
 
 import numpy as np
@@ -36,10 +36,24 @@ def count_on_grid(values_R: np.ndarray) -> np.ndarray:
 def measure_scale(parts: Sequence[np.ndarray], add: Callable[[list[np.ndarray]], Any] = sum) -> Scale:
     """Return the scale of the values of all owners, as float32 holds them. Where the quartiles are equal, the spread is
     the usual distance of the other values; that of a constant is 1. ``add``: what sums their histograms."""
+    search = search_scale(parts)
+    histograms = next(search)
+    while True:
+        count_G = add(histograms)
+        try:
+            histograms = search.send(count_G)
+        except StopIteration as end:
+            return end.value[0]
+
+
+def search_scale(parts: Sequence[np.ndarray]) -> Generator[list[np.ndarray], np.ndarray, tuple[Scale, np.ndarray]]:
+    """Yield the owners' histograms, and receive their sum. Return the scale, and the histogram [G] of the values."""
     parts = [part.astype(np.float32).astype(np.float64) for part in parts]
     median = 0.0
+    totals = []
     for rounds_left in reversed(range(MOST_ROUNDS)):
-        count_G = add([count_on_grid(part - median) for part in parts])
+        count_G = yield [count_on_grid(part - median) for part in parts]
+        totals.append(count_G)
         low, first, middle, third, high = find_quantiles(count_G, (0, 0.25, 0.5, 0.75, 1))
         if middle == 0 or not rounds_left:
             break
@@ -48,7 +62,7 @@ def measure_scale(parts: Sequence[np.ndarray], add: Callable[[list[np.ndarray]],
     if spread == 0:
         away_G = np.where(GRID_G > 0, count_G + count_G[::-1], 0)
         spread = find_quantiles(away_G, (0.5,))[0] or 1.0
-    return Scale(median, spread, median + low, median + high)
+    return Scale(median, spread, median + low, median + high), totals[0]
 
 
 def find_quantiles(count_G: np.ndarray, shares: Sequence[float]) -> list[float]:

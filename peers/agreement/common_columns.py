@@ -20,12 +20,14 @@ from decentralized.data.columns.column_file import tabulate_column
 from decentralized.data.columns.description import FEATURES, LABELS, LEFT_OUT, Column
 from decentralized.data.columns.encoding import Values
 from decentralized.data.columns.misleading_values import is_constant
-from decentralized.data.columns.quantiles import measure_scale
+from decentralized.data.columns.quantiles import search_scale
 from decentralized.data.columns.row_sources import join_cells
 from decentralized.data.core.arrays import Arrays
 from decentralized.data.core.file_search import listed
 from decentralized.data.readers.feature_table import say_leaks, say_left_out
 from decentralized.data.tables.table_files import plain_name
+from decentralized.former_names import forward_names
+from decentralized.peers.agreement.joint_counts import Counting, count_jointly
 from decentralized.peers.agreement.own_samples import OwnSamples, OwnTable
 from decentralized.peers.agreement.slips import compare_medians, compare_words
 from decentralized.peers.exchange.pools import Disagreement, Pool
@@ -70,7 +72,8 @@ def agree_on_columns(parts: Sequence[OwnSamples], pool: Pool) -> list[Arrays]:
     labels = {k: plain_name(one.label) for k, one in headings.items()}
     pool.require_equal(labels, "the column to predict", f"rename it, or {NEW_TEAM} --label_column")
     headings_by_column = group_headings(headings)
-    columns = [drop_disputed_codes(agree_on_kind(of_owners, pool), tables, pool) for of_owners in headings_by_column]
+    kinds = (agree_on_kind(of_owners, pool) for of_owners in headings_by_column)
+    columns = count_jointly((settle_codes(column, tables, pool) for column in kinds), pool)
     common_notes = [note for of_owners in headings_by_column for note in say_lost_column(of_owners, pool)]
 
     features = [column for column in columns if column.kind in FEATURES]
@@ -103,24 +106,27 @@ def fit_features(
     """Return the features with their categories or scales, by name, and the slips of each owner here."""
     owners_here = list(zip(tables, values, strict=True))
     categories = pool.share([list_categories(table, own_values, features) for table, own_values in owners_here])
-    fitted = {}
-    slips: list[list[str]] = [[] for _ in tables]
-    for column in features:
+
+    def fit_feature(column: Column) -> Counting[tuple[Column, list[list[str]]]]:
         parts = [own_values[column.name][table.fitted_rows] for table, own_values in owners_here]
-        histograms: list[np.ndarray] = []
-        fitted[column.name] = fit_together(column, parts, categories, pool, histograms)
-        if pool.rules.has_no_owner_names and fitted[column.name].kind in FEATURES:
+        if column.kind == "category":
+            fitted = yield from fit_categories(column, parts, categories)
+        else:
+            fitted, first_histogram = yield from fit_scales(column, parts)
+        if pool.rules.has_no_owner_names and fitted.kind in FEATURES:
             is_stated = plain_name(column.name) in tables[0].stated
-            [varying_owners] = pool.count([[int(is_stated or not is_constant(part))] for part in parts])
+            [varying_owners] = yield [[int(is_stated or not is_constant(part))] for part in parts]
             if not varying_owners:
-                fitted[column.name] = replace(column, kind=LEFT_OUT, remark=guesses.OWNER_NAME)
-                continue
+                return replace(column, kind=LEFT_OUT, remark=guesses.OWNER_NAME), [[] for _ in parts]
         words = {k: one.values.get(column.name, []) for k, one in categories.items()}
-        for own_slips, part in zip(slips, parts, strict=True):
-            own_slips += compare_words(show_text(column.name), words, pool)
-            if column.kind == "number":
-                own_slips += compare_medians(column.name, part, histograms[0])
-    return fitted, slips
+        slips = compare_words(show_text(column.name), words, pool)
+        if column.kind == "number":
+            return fitted, [slips + compare_medians(column.name, part, first_histogram) for part in parts]
+        return fitted, [slips for _ in parts]
+
+    results = count_jointly(map(fit_feature, features), pool)
+    slips_by_owner = [[slip for _, slips in results for slip in slips[h]] for h in range(len(tables))]
+    return {column.name: column for column, _ in results}, slips_by_owner
 
 
 def list_headings(table: OwnTable) -> Headings:
@@ -157,7 +163,7 @@ def agree_on_kind(headings: Mapping[int, Heading], pool: Pool) -> Column:
     return Column(first.name, kind, mark, unit, order, None if absent is None else tuple(absent))
 
 
-def drop_disputed_codes(column: Column, tables: Sequence[OwnTable], pool: Pool) -> Column:
+def settle_codes(column: Column, tables: Sequence[OwnTable], pool: Pool) -> Counting[Column]:
     """Return a column without the codes that lie among some owner's values, as a weight of 99 does among adults."""
     if column.kind != "number" or not column.absent or not pool.rules.has_missing_codes:
         return column
@@ -167,7 +173,7 @@ def drop_disputed_codes(column: Column, tables: Sequence[OwnTable], pool: Pool) 
         [own] = [one for one in table.columns if plain_name(one.name) == plain_name(column.name)]
         codes = pd.to_numeric([None if word in (own.absent or ()) else word for word in column.absent], errors="coerce")
         disputes.append([int((values_R < code).any() and (values_R > code).any()) for code in codes])
-    counts = pool.count(disputes)
+    counts = yield disputes
     return replace(column, absent=tuple(word for word, count in zip(column.absent, counts, strict=True) if not count))
 
 
@@ -222,34 +228,33 @@ def list_own_categories(table: OwnTable) -> Categories:
     return list_categories(table, values, columns)
 
 
-def fit_together(
-    column: Column, parts: Sequence[np.ndarray], often: Mapping[int, Categories], pool: Pool, totals: list[np.ndarray]
-) -> Column:
-    """Return a column with the categories or the scales of all owners' training rows; left out where it is constant.
-    ``totals`` gets its summed histograms, of which the first is of the values as they are."""
+def fit_categories(column: Column, parts: Sequence[np.ndarray], often: Mapping[int, Categories]) -> Counting[Column]:
+    """Return a column with the categories of all owners' training rows; left out where it is constant."""
+    named = sorted({value for one in often.values() for value in one.values.get(column.name, ())})
+    total = yield [[len(part), *pd.Series(part).value_counts().reindex(named, fill_value=0)] for part in parts]
+    rows, *counts = total.tolist()
+    if not named or max(counts) == rows:
+        remark = guesses.ONE_VALUE if named else "no owner has a value often enough to name it"
+        return replace(column, kind=LEFT_OUT, remark=remark)
+    most = max(encoding.FEWEST_CATEGORIES, min(encoding.MOST_CATEGORIES, encoding.CATEGORY_CELLS // rows))
+    ranked = sorted(zip(named, counts, strict=True), key=lambda pair: -pair[1])[:most]
+    return replace(column, values=tuple(sorted(value for value, _ in ranked)))
 
-    def add_histograms(histograms: list[np.ndarray]) -> np.ndarray:
-        totals.append(pool.count(histograms))
-        return totals[-1]
 
-    constant = replace(column, kind=LEFT_OUT, remark=guesses.ONE_VALUE)
-    if column.kind == "category":
-        named = sorted({value for one in often.values() for value in one.values.get(column.name, ())})
-        counted = [[len(part), *pd.Series(part).value_counts().reindex(named, fill_value=0)] for part in parts]
-        rows, *counts = pool.count(counted).tolist()
-        if not named or max(counts) == rows:
-            return constant if named else replace(constant, remark="no owner has a value often enough to name it")
-        most = max(encoding.FEWEST_CATEGORIES, min(encoding.MOST_CATEGORIES, encoding.CATEGORY_CELLS // rows))
-        ranked = sorted(zip(named, counts, strict=True), key=lambda pair: -pair[1])[:most]
-        return replace(column, values=tuple(sorted(value for value, _ in ranked)))
+def fit_scales(column: Column, parts: Sequence[np.ndarray]) -> Counting[tuple[Column, np.ndarray]]:
+    """Return a column with the scales of all owners' training rows, or left out where it is constant. Also return the
+    histogram of their values."""
     is_date = column.kind == "date"
-    rows, gaps, timed = pool.count(
-        [[len(part), np.isnan(part).sum(), is_date and (part[np.isfinite(part)] % 1).any()] for part in parts]
-    ).tolist()
+    total = yield [[len(part), np.isnan(part).sum(), is_date and (part[np.isfinite(part)] % 1).any()] for part in parts]
+    rows, gaps, timed = total.tolist()
     quantities = zip(*(encoding.split_quantities(column, part)[: 3 + bool(timed)] for part in parts), strict=True)
-    scales = tuple(measure_scale(one, add_histograms) for one in quantities)
-    has_one_value = scales[0].low == scales[0].high and gaps in (0, rows)
-    return constant if has_one_value else replace(column, scales=scales, has_gaps=gaps > 0)
+    searches = []
+    for quantity in quantities:
+        searches.append((yield from search_scale(quantity)))
+    scales, histograms = zip(*searches, strict=True)
+    if scales[0].low == scales[0].high and gaps in (0, rows):
+        return replace(column, kind=LEFT_OUT, remark=guesses.ONE_VALUE), histograms[0]
+    return replace(column, scales=scales, has_gaps=gaps > 0), histograms[0]
 
 
 def encode_own_table(
@@ -295,3 +300,6 @@ def say_rare(values: Values, features: Sequence[Column], has_persons: bool) -> l
 def describe_often(has_persons: bool) -> str:
     """Return how often an owner must have a category to name it."""
     return f"in at least {OFTEN} groups" if has_persons else f"at least {OFTEN} times"
+
+
+forward_names(__name__)

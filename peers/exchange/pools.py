@@ -28,6 +28,7 @@ from decentralized.utils.stored.formats import FORMAT, Rules
 
 R = TypeVar("R")
 LARGEST_RECORD = 1 << 23  # bytes
+LARGEST_RELAYED = 2 * LARGEST_RECORD  # until the owners know the sizes of their messages
 
 
 class Disagreement(UsageError):
@@ -73,14 +74,15 @@ class Pool(ABC):
         """Return the sum [X] of the owners' whole numbers."""
         return self.add([np.asarray(part) for part in parts], COUNTS).astype(np.int64)
 
-    def require_equal(self, values: Mapping[int, Any], what: str, remedy: str) -> Any:
+    def require_equal(self, values: Mapping[int, Any], what: str, remedy: str, most: int = 60) -> Any:
         """Return the value that all these owners have. Raise Disagreement, which says who has which, where they
-        differ."""
+        differ. ``most``: letters that are shown of each."""
         groups: dict[str, list[int]] = {}
         for k, value in values.items():
             groups.setdefault(str(value), []).append(k)
         if len(groups) > 1:
-            found = "; ".join(f"{self.name_owners(owners)}: {show_text(value)}" for value, owners in groups.items())
+            shown = (f"{self.name_owners(owners)}: {show_text(value, most)}" for value, owners in groups.items())
+            found = "; ".join(shown)
             raise Disagreement(f"the owners disagree on {what} ({found}): {remedy}.")
         return next(iter(values.values()))
 

@@ -5,7 +5,7 @@ Legend: G features and a 1, C outputs, S sums, n samples here, D floats of the l
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 
 import torch
 from torch import Tensor
@@ -28,21 +28,31 @@ def sum_shard(job: TeamJob, ids: Tensor) -> Tensor:
 
 def select_sent_sums(job: Job) -> Tensor:
     """Return which sums [S] travel: half of Z'Z, since it is symmetric, and all others."""
-    G = job.samples.shape[0] + 1
-    C = job.dataset.task.num_outputs
+    return select_triangle(job.samples.shape[0] + 1, job.dataset.task.num_outputs)
+
+
+def select_triangle(G: int, C: int) -> Tensor:
+    """Return the same for so many features and outputs."""
     return torch.cat([torch.ones(G, G).triu().flatten(), torch.ones(G * C + C)]).bool()
 
 
 def add_sums(job: TeamJob, pool: Pool) -> Tensor:
     """Return the sums [S] of all owners' training samples."""
-    is_sent_S = select_sent_sums(job)
+    G, C = job.samples.shape[0] + 1, job.dataset.task.num_outputs
     pool.enter(TRAIN)
-    parts = [sum_shard(job, share.train_ids)[is_sent_S].numpy() for share in job.shares]
+    parts = [Sums.from_vector(sum_shard(job, share.train_ids), G, C) for share in job.shares]
+    return add_ridge_sums(parts, pool).flatten()
+
+
+def add_ridge_sums(parts: Sequence[Sums], pool: Pool) -> Sums:
+    """Return the total of all owners, by one masked sum."""
+    G, C = parts[0].products_GC.shape
+    is_sent_S = select_triangle(G, C)
     total_S = torch.zeros(len(is_sent_S), dtype=torch.float64)
-    total_S[is_sent_S] = torch.from_numpy(pool.add(parts, TENSORS))
-    gram_GG = Sums.from_vector(total_S, job.samples.shape[0] + 1, job.dataset.task.num_outputs).gram_GG
-    gram_GG += gram_GG.triu(1).T
-    return total_S
+    total_S[is_sent_S] = torch.from_numpy(pool.add([part.flatten()[is_sent_S].numpy() for part in parts], TENSORS))
+    total = Sums.from_vector(total_S, G, C)
+    total.gram_GG += total.gram_GG.triu(1).T
+    return total
 
 
 class TeamRidge(Ridge):

@@ -6,8 +6,11 @@ Legend: m training samples and v judging samples of this owner, C classes, D flo
 from __future__ import annotations
 
 import dataclasses
+from collections.abc import Callable
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
+from typing import Annotated
 
 import numpy as np
 import torch
@@ -16,19 +19,22 @@ from torch import Tensor
 from decentralized.attribution import harm
 from decentralized.data.core.file_search import listed
 from decentralized.former_names import forward_names
+from decentralized.peers.exchange.pools import Pool
 from decentralized.peers.learning.own_results import pool_recognized, prepare_own_check
 from decentralized.peers.pruning.pruning_request import Pruning
 from decentralized.peers.pruning.team_influence import TeamInfluence
 from decentralized.pruning.rules import triage
 from decentralized.pruning.rules.request import select_best
 from decentralized.training.core.prepared_job import Job
+from decentralized.training.labels.checked_run import CheckedRun
 from decentralized.training.labels.label_check import judge_labels, list_samples
+from decentralized.training.labels.label_noise import OtherOwners
+from decentralized.training.labels.sample_record import SampleRecord
 from decentralized.training.scoring.recorded_run import RecordedRun
 from decentralized.training.trainer import Trainer
 from decentralized.utils.errors import UsageError, show_text
-from decentralized.utils.random import uniform
 from decentralized.utils.registry import AUTO
-from decentralized.utils.stored.checked_json import Count
+from decentralized.utils.stored.checked_json import Count, Key
 from decentralized.visualization.spreadsheet import write_table
 from decentralized.workers.evaluation import predictions
 
@@ -43,26 +49,40 @@ class Removal:
 
 
 @dataclass(frozen=True)
+class Correction:
+    """Name a sample and the number of its new class."""
+
+    id: Count
+    label: Count
+
+
+@dataclass(frozen=True)
 class Selection:
-    """List the samples that an owner removes, the first to go first. ``notes``: what the choice had to do without."""
+    """List the samples that an owner removes, the first to go first, and the labels that it replaces. ``notes``: what
+    the choice had to do without, and what a new check of the labels has found."""
 
     removed: list[Removal]
     notes: list[str]
+    corrected: Annotated[list[Correction], Key(default=[])] = dataclasses.field(default_factory=list)
 
 
 def select_own_samples(
-    pruning: Pruning, stage1: Trainer, model_1D: Tensor, scores_m: np.ndarray, influence: TeamInfluence
+    pruning: Pruning,
+    stage1: Trainer,
+    model_1D: Tensor,
+    scores_m: np.ndarray,
+    influence: TeamInfluence,
+    record: SampleRecord | None = None,
 ) -> Selection:
-    """Test for harm with the others, check the own labels, and return what goes."""
+    """Test for harm with the others, check the own labels, and return what goes. ``record``: a judge's check."""
     job, pool = stage1.job, influence.pool
     task = job.dataset.task
     labels_m = job.dataset.targets_n[job.train_ids].numpy()
     notes = []
 
     # 1. A class that the judging samples lack can only harm them, so it is not tested.
+    others = count_recognized(job, model_1D, influence.v, pool)
     labels_v = job.dataset.targets_n[job.val_ids][: influence.v]
-    predicted_v = predictions(job.engine, model_1D, job.samples, job.val_ids)[0].cpu()[: influence.v]
-    others = pool_recognized(labels_v, predicted_v, task.num_outputs, pool)
     counts_C = others.samples_C + labels_v.bincount(minlength=task.num_outputs).numpy()
     is_tested_m = counts_C[labels_m] > 0
     if untested := [show_text(task.names[c]) for c in np.unique(labels_m[~is_tested_m])]:
@@ -77,11 +97,9 @@ def select_own_samples(
 
     # 3. The label check adds its doubts.
     run = prepare_own_check(stage1, model_1D, pool, others)
-    try:
-        record = judge_labels(run, has_test=False)
-    except UsageError as error:
-        notes.append(f"your samples were chosen without the label check: {error}")
-        record = list_samples(run, has_test=False)
+    record = record or try_check(run, partial(judge_labels, run, has_test=False))
+    if record.failure:
+        notes.append(f"your samples were chosen without the label check: {record.failure}")
 
     ids_m = job.train_ids.numpy()
     evidence = triage.select_evidence(record.add_harm(pruning.method, ids_m, marks), pruning.method, ids_m, scores_m)
@@ -89,6 +107,21 @@ def select_own_samples(
     reasons_m = np.select([evidence.is_harmful_m, ~evidence.is_sound_m], ["harmful", "wrong label"], "beyond the share")
     rows = list_removed_rows(places_m, pruning.share).tolist()
     return Selection([Removal(int(job.train_ids[i]), float(scores_m[i]), str(reasons_m[i])) for i in rows], notes)
+
+
+def count_recognized(job: Job, model_1D: Tensor, v: int, pool: Pool) -> OtherOwners:
+    """Return how well a model recognizes the other owners' judging samples. ``v``: how many of the own ones judge."""
+    labels_v = job.dataset.targets_n[job.val_ids][:v]
+    predicted_v = predictions(job.engine, model_1D, job.samples, job.val_ids)[0].cpu()[:v]
+    return pool_recognized(labels_v, predicted_v, job.dataset.task.num_outputs, pool)
+
+
+def try_check(run: CheckedRun, check_labels: Callable[[], SampleRecord]) -> SampleRecord:
+    """Return a check of the labels. If it fails, no label is doubted, so that the other owners can go on."""
+    try:
+        return check_labels()
+    except UsageError as error:
+        return dataclasses.replace(list_samples(run, has_test=False), failure=str(error))
 
 
 def embed_own_samples(job: Job, row_1D: Tensor) -> np.ndarray:
@@ -114,12 +147,6 @@ def list_kept_ids(job: Job, selection: Selection) -> Tensor:
     """Return the training samples that stay."""
     removed_ids = torch.tensor([removal.id for removal in selection.removed], dtype=torch.int64)
     return job.train_ids[~torch.isin(job.train_ids, removed_ids)]
-
-
-def draw_control_ids(job: Job, owner: int, count: int) -> Tensor:
-    """Return so many training samples, drawn by the team's seed."""
-    order_m = uniform(job.config.seed, "random control", owner, job.train_ids).argsort(stable=True)
-    return job.train_ids[order_m[:count]].sort().values
 
 
 def write_removed_rows(job: Job, selection: Selection, path: Path) -> None:

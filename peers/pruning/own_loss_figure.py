@@ -1,4 +1,4 @@
-"""Draw an owner's losses in the three trainings. The team's model exists only at their end, so it has no curve."""
+"""Draw an owner's losses in all trainings. The team's model exists only at their end, so it has no curve."""
 
 from __future__ import annotations
 
@@ -15,21 +15,27 @@ from decentralized.visualization.plots.several_runs import common_measures
 
 TITLES = {
     "training": "Your model on the samples it trains on",
-    "workers": "Your model on your validation samples,\nwhich may have guided the pruning",
+    "workers": "Your model on your validation samples,\nwhich may have guided stage 2",
 }
 
 
 def plot_own_losses(stages: Sequence[Path], pruning: Pruning, verdict: Verdict, path: Path) -> Path:
-    """Write the figure of stage 1, stage 2 and the control, and return its path."""
-    looks = style_stages([None, pruning.method, "random"], runs=[0, 0, 0])
+    """Write the figure of stage 1, stage 2 and the controls, and return its path."""
+    looks = style_stages([None, pruning.method, *verdict.controls], runs=[0] * len(stages))
+    names = name_models(pruning, verdict.controls)
+    evaluations = [RunFolder(stage).read_evaluations() for stage in stages]
+    if pruning.is_continued:
+        first_epoch = evaluations[0][-1]["epoch"]
+        evaluations[1:] = [[line | {"epoch": first_epoch + line["epoch"]} for line in run] for run in evaluations[1:]]
     curves = []
-    for stage, name, loss, look in zip(stages, name_models(pruning), verdict.team.losses, looks, strict=True):
-        curves.append(Curve(f"{name}: {loss:.3f}", [RunFolder(stage).read_evaluations()], look))
+    for run, name, loss, look in zip(evaluations, names, verdict.team.losses, looks, strict=True):
+        curves.append(Curve(f"{name}: {loss:.3f}", [run], look))
     figure = draw_loss_curves(curves, common_measures(stages[:1]).loss, list(TITLES))
     with style.style():
         for axes, title in zip(figure.axes, TITLES.values(), strict=True):
             axes.set_title(title)
-        figure.suptitle("Loss before and after the team's pruning")
+        step = "correction" if pruning.method == "relabel" else "pruning"
+        figure.suptitle(f"Loss before and after the team's {step}")
         figure.legends[0].set_title("final loss of the team's model on all owners' test samples")
     figure.set_figheight(4.4)
     return style.save(figure, path)

@@ -15,19 +15,22 @@ FIGURE = "loss.png"
 
 
 def read_pruning_verdict(folder: RunFolder) -> tuple[Pruning, Verdict]:
-    """Return the pruning that a folder is named after, and what it has shown."""
+    """Return the pruning in a folder, and what it has shown."""
+    verdict = Record(folder.verdict_path, read_json(folder.verdict_path)).convert(Verdict)
     method, _, share = folder.path.name.removeprefix("pruning_").partition("_")
-    return Pruning(method, share), Record(folder.verdict_path, read_json(folder.verdict_path)).convert(Verdict)
+    return verdict.pruning or Pruning(method, share), verdict
 
 
 def list_pruning_headlines(run: RunFolder) -> list[Headline]:
     """Return the team's accuracy after each pruning that has trained a model."""
     headlines = []
     for folder in run.list_team_prunings():
-        team = read_pruning_verdict(folder)[1].team
+        pruning, verdict = read_pruning_verdict(folder)
+        team = verdict.team
         if len(team.accuracies) > PRUNED:
             note = f"of the team; the model is in {folder.path.name}"
-            headlines.append(Headline("accuracy after pruning", ACCURACY.format(team.accuracies[PRUNED]), note))
+            step = "correcting" if pruning.method == "relabel" else "pruning"
+            headlines.append(Headline(f"accuracy after {step}", ACCURACY.format(team.accuracies[PRUNED]), note))
     return headlines
 
 
@@ -54,7 +57,7 @@ def list_pruning_parts(run: RunFolder) -> list[Table | Picture]:
 def tabulate_models(pruning: Pruning, verdict: Verdict) -> Table:
     """Return a row for each model, with the team's results and the owner's part."""
     rows = []
-    for model, name in enumerate(name_models(pruning)[: len(verdict.team.losses)]):
+    for model, name in enumerate(name_models(pruning, verdict.controls)[: len(verdict.team.losses)]):
         row: list[str | Cell] = [name]
         for results in verdict.team, verdict.own:
             row.append(number(results.training_samples[model], ",d"))

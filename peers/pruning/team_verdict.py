@@ -1,13 +1,15 @@
 """Compare the models of a pruning on all owners' test samples, by masked sums, and word the verdict.
 
-Legend: M models (all samples, pruned, random; only the first if nothing went), k own test samples, D floats of a row.
+Legend: M models (stage 1, stage 2 and its controls; only the first if nothing was trained), N owners, k own test
+samples, D floats of a row.
 """
 
 from __future__ import annotations
 
 import math
-from collections.abc import Sequence
-from dataclasses import astuple, dataclass
+from collections.abc import Mapping, Sequence
+from dataclasses import astuple, dataclass, field
+from typing import Annotated
 
 import numpy as np
 import scipy.stats
@@ -19,9 +21,10 @@ from decentralized.peers.learning.team_job import TeamJob
 from decentralized.peers.pruning.pruning_request import Pruning
 from decentralized.utils.registry import AUTO
 from decentralized.utils.statistics import FEWEST_TO_COMPARE, paired_interval
-from decentralized.utils.stored.checked_json import Count
+from decentralized.utils.stored.checked_json import Count, Key
 from decentralized.utils.stored.run_result import Metric
 from decentralized.utils.stored.sentences import (
+    EQUAL_STEPS,
     NOTHING_REMOVED,
     describe_differences,
     describe_missed_classes,
@@ -31,6 +34,7 @@ from decentralized.workers.evaluation import losses_of_each, predictions
 
 ALL, PRUNED, RANDOM = range(3)
 ACCURACY = Metric()
+CLEANED = {"drop": "without wrong labels", "relabel": "corrected labels"}
 
 
 @dataclass(frozen=True)
@@ -65,19 +69,29 @@ class Lead:
 
 @dataclass(frozen=True)
 class Verdict:
-    """Hold what a pruning has shown. The leads are None if nothing went, or the test samples are too few."""
+    """Hold what a pruning has shown. The leads are None without such a model, or if the test samples are too few.
+    ``controls``: their methods. ``pruning``: older verdicts have it in the name of their folder."""
 
     team: Results
     own: Results
     over_stage1: Lead | None
     over_random: Lead | None
     notes: list[str]
+    over_equal_steps: Lead | None = None
+    controls: Annotated[list[str], Key(default=["random"])] = field(default_factory=lambda: ["random"])
+    pruning: Pruning | None = None
 
 
 def compare_models(
-    job: TeamJob, models: Sequence[Tensor], kept_counts: Sequence[int], pool: LinkedPool, notes: list[str]
+    job: TeamJob,
+    models: Sequence[Tensor],
+    kept_counts: Sequence[int],
+    pool: LinkedPool,
+    notes: list[str],
+    controls: Mapping[str, Sequence[int]] | None = None,
 ) -> Verdict:
-    """Test the models [1, D] with the other owners."""
+    """Test the models [1, D] with the other owners. ``controls``: the owners' samples [N] in each, by its method."""
+    controls = {"random": kept_counts} if controls is None else controls
     M = len(models)
     labels_k = job.dataset.test_targets_m
     ids_k = torch.arange(len(labels_k))
@@ -87,16 +101,15 @@ def compare_models(
     if M > 1:
         missed = [c for c in labels_k.unique().tolist() if not hits_Mk[PRUNED, labels_k.numpy() == c].any()]
         notes = notes + describe_missed_classes([job.dataset.task.names[c] for c in missed], "test sample of yours")
-    own_sizes_M = [len(job.train_ids)] + [kept_counts[pool.post.me]] * (M - 1)
-    own = Results(len(ids_k), own_sizes_M, hits_Mk.mean(1).tolist(), losses_Mk.mean(1).tolist())
+    sizes_MN = np.array([job.whole_N.tolist(), kept_counts, *controls.values()][:M])
+    own = Results(len(ids_k), sizes_MN[:, pool.post.me].tolist(), hits_Mk.mean(1).tolist(), losses_Mk.mean(1).tolist())
 
     count = sum(outline.test for outline in job.outlines.values())
-    sizes_M = [int(job.whole_N.sum())] + [sum(kept_counts)] * (M - 1)
     accuracies_M = pool.count([hits_Mk.sum(1)]) / count
     losses_M = pool.add([losses_Mk.sum(1)]) / count
-    team = Results(count, sizes_M, accuracies_M.tolist(), losses_M.tolist())
+    team = Results(count, sizes_MN.sum(1).tolist(), accuracies_M.tolist(), losses_M.tolist())
     if M == 1 or count < FEWEST_TO_COMPARE:
-        return Verdict(team, own, None, None, notes)
+        return Verdict(team, own, None, None, notes, controls=list(controls))
 
     def measure_lead(other: int) -> Lead:
         return Lead(
@@ -104,7 +117,9 @@ def compare_models(
             loss=compare_losses(losses_Mk[PRUNED] - losses_Mk[other], count, pool),
         )
 
-    return Verdict(team, own, measure_lead(ALL), measure_lead(RANDOM), notes)
+    over_stage1 = measure_lead(ALL)
+    leads = {method: measure_lead(model) for model, method in enumerate(controls, start=PRUNED + 1)}
+    return Verdict(team, own, over_stage1, leads.get("random"), notes, leads.get("noprune"), list(controls))
 
 
 def compare_hits(hits_k: np.ndarray, other_hits_k: np.ndarray, count: int, pool: LinkedPool) -> Change:
@@ -123,30 +138,32 @@ def compare_losses(differences_k: np.ndarray, count: int, pool: LinkedPool) -> C
     return Change(mean, mean - half, mean + half)
 
 
-def name_models(pruning: Pruning) -> list[str]:
-    """Return what tables and figures call the three models."""
-    return ["all samples", spell_method(pruning.method), "random"]
+def name_models(pruning: Pruning, controls: Sequence[str] = ("random",)) -> list[str]:
+    """Return what tables and figures call the models."""
+    stage2 = CLEANED.get(pruning.method) or spell_method(pruning.method)
+    return ["all samples", stage2, *(EQUAL_STEPS if method == "noprune" else method for method in controls)]
 
 
 def describe_team_verdict(verdict: Verdict, pruning: Pruning) -> list[str]:
     """Return the notes, a table of the models, and what follows from it."""
-    return [*verdict.notes, *tabulate_results(verdict, name_models(pruning)), *conclude_verdict(verdict, pruning)]
+    table = tabulate_results(verdict, name_models(pruning, verdict.controls))
+    return [*verdict.notes, *table, *conclude_verdict(verdict, pruning)]
 
 
 def conclude_verdict(verdict: Verdict, pruning: Pruning) -> list[str]:
-    """Return how the pruned model compares with the others."""
-    lines = []
-    over_stage1, over_random = verdict.over_stage1, verdict.over_random
+    """Return how the new model compares with the others."""
     if len(verdict.team.losses) == 1:
-        lines.append(NOTHING_REMOVED if pruning.share == AUTO else "this share removes nothing, so nothing was trained")
-    elif over_stage1 is None or over_random is None:
-        lines.append(f"no verdict: that needs {FEWEST_TO_COMPARE} test samples in the team")
-    else:
-        scope = "over all owners' test samples"
-        leads = astuple(over_stage1.accuracy), astuple(over_random.accuracy)
-        lines.append(str(describe_differences(pruning.method, ACCURACY, *leads, scope)))
-        lines.append(f"  loss: {over_random.loss} against random, {over_stage1.loss} against all samples")
-    return lines
+        if pruning.is_cleaning:
+            return ["no owner's training label is called wrong, so nothing was trained"]
+        return [NOTHING_REMOVED if pruning.share == AUTO else "this share removes nothing, so nothing was trained"]
+    if verdict.over_stage1 is None:
+        return [f"no verdict: that needs {FEWEST_TO_COMPARE} test samples in the team"]
+    leads = {"random": verdict.over_random, "all samples": verdict.over_stage1, EQUAL_STEPS: verdict.over_equal_steps}
+    over_random, over_stage1, over_equal_steps = (lead and astuple(lead.accuracy) for lead in leads.values())
+    scope = "over all owners' test samples"
+    accuracies = describe_differences(pruning.method, ACCURACY, over_stage1, over_random, scope, over_equal_steps)
+    losses = ", ".join(f"{lead.loss} against {name}" for name, lead in leads.items() if lead)
+    return [str(accuracies), f"  loss: {losses}"]
 
 
 def tabulate_results(verdict: Verdict, names: Sequence[str]) -> list[str]:
@@ -154,9 +171,11 @@ def tabulate_results(verdict: Verdict, names: Sequence[str]) -> list[str]:
     team_heading = f"team: {verdict.team.test_samples:,} tested"
     own_heading = f"you: {verdict.own.test_samples:,} tested"
     columns = f"{'samples':>12}{'accuracy':>10}{'loss':>8}"
-    lines = [f"{'':11}{team_heading:>30}{own_heading:>30}", f"{'trained on':11}{columns}{columns}"]
-    for model, name in enumerate(names[: len(verdict.team.losses)]):
-        line = f"{name:11}"
+    names = names[: len(verdict.team.losses)]
+    width = max(map(len, names))
+    lines = [f"{'':{width}}{team_heading:>30}{own_heading:>30}", f"{'trained on':{width}}{columns}{columns}"]
+    for model, name in enumerate(names):
+        line = f"{name:{width}}"
         for results in verdict.team, verdict.own:
             accuracy = ACCURACY.format(results.accuracies[model])
             line += f"{results.training_samples[model]:12,}{accuracy:>10}{results.losses[model]:8.3f}"

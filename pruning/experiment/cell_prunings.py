@@ -19,9 +19,9 @@ from decentralized.pruning.retraining import Controls, train_and_compare, train_
 from decentralized.pruning.rules.ties import describe_ties
 from decentralized.pruning.score_table import write_score_table
 from decentralized.pruning.selections import is_top_by_default, label_selection
-from decentralized.pruning.stage2.continuation import LENGTH
 from decentralized.pruning.stage2.folders import label_judge, label_share, label_start
-from decentralized.pruning.stage2.stage2_plan import derive_full_control, resolve_plan
+from decentralized.pruning.stage2.placed_plan import derive_full_control, resolve_plan
+from decentralized.pruning.stage2.stage2_course import LENGTH
 from decentralized.pruning.stage2.stage2_record import Stage2, is_distilled, name_judge
 from decentralized.pruning.stage2.stage2_run import Trained, train_by_plan
 from decentralized.pruning.stage2.stage_comparison import describe_training_change, measure_difference

@@ -35,5 +35,5 @@ def compute_teacher_logits(stage1: Stage1) -> Tensor:
         raise UsageError("--distill needs workers that average their models: remove the flag.")
     fleet = job.make_fleet(job.sample_weights_n[None])
     protocol.start(fleet, job)
-    checkpoint.restore(fleet, stage1.read_finished_run().final.tensors)
+    checkpoint.restore(fleet, stage1.read_final().tensors)
     return compute_outputs(job.engine, protocol.model(fleet), job.samples, job.train_ids)[0].float().cpu()

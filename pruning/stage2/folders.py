@@ -24,6 +24,7 @@ from decentralized.pruning.stage2.stage2_record import (
     is_distilled,
     name_judge,
 )
+from decentralized.pruning.stage2.stage2_settings import read_basis
 from decentralized.training.scoring.own_methods import digest_method, label_method, strip_code
 from decentralized.training.scoring.stage1 import FinishedRun, Stage1
 from decentralized.training.storage import stored_run
@@ -80,7 +81,7 @@ def locate_pruning(
     return name, avoid_other_training(config, locate_usual())
 
 
-def locate_cleaning(stage1: Stage1 | FinishedRun, name: str) -> Path:
+def locate_cleaning(stage1: FinishedRun, name: str) -> Path:
     """Return the folder of a stage 2 of ``--wrong_labels``."""
     name += label_judge(stage1.config.judge) + label_start(stage1.config)
     return avoid_other_training(stage1.config, RunFolder(stage1.folder).locate_stage2(name).path)
@@ -166,13 +167,13 @@ def find_same_choice(config: PruningConfig, run_dir: Path, pruning: dict[str, An
     return None
 
 
-def locate_equal_steps(stage1: Stage1 | FinishedRun) -> Path | None:
+def locate_equal_steps(stage1: FinishedRun) -> Path | None:
     """Return the folder of the training on all samples for as many steps; None where stage 1 is that run."""
     config, epochs = stage1.config, stage1.config.stage2_epochs
     if config.is_continued:
         return RunFolder(stage1.folder).locate_stage2(f"noprune_control{label_start(config)}").path
     network = "" if config.model_B in (None, config.model) else "_" + format_name(str(config.model_B))
-    if epochs is None or (epochs == stage1.summary["epochs"] and not config.restarts and not network):
+    if not read_basis(stage1).has_own_course:
         return None
     return RunFolder(stage1.folder).locate_stage2(f"noprune_epochs{epochs:g}{network}").path
 

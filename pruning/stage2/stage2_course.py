@@ -1,17 +1,46 @@
-"""Resolve the start, the length and the schedule that a stage 2 shares with its controls."""
+"""Plan the start, the length and the schedule that a stage 2 shares with its controls.
+
+With ``--stage2_from stage1``, they start near stage 1's model, and train briefly. The start lies a little towards the
+initial weights. From the model itself, a short training does not forget the wrong labels that stage 1 has memorized
+(compare "shrink and perturb", Ash and Adams, NeurIPS 2020).
+
+Legend: D floats a row, of which the first P are trained.
+"""
 
 from __future__ import annotations
 
-import dataclasses
 import math
-from pathlib import Path
+from dataclasses import dataclass
+from itertools import pairwise
 from typing import Any, NamedTuple
 
-from decentralized.pruning.stage2 import continuation
-from decentralized.training.scoring.own_methods import list_own_options
-from decentralized.training.scoring.stage1 import FinishedRun, Stage1
-from decentralized.utils.config.conditions import list_takers, select_taken
-from decentralized.utils.config.pruning_flags import PruningConfig
+from torch import Tensor
+
+from decentralized.former_names import forward_names
+from decentralized.training.core.prepared_job import Job
+
+LEARNED_SHARE = 0.75  # of the start; the rest is the initial weights
+LENGTH = 0.25  # of stage 1
+FEWEST_STEPS = 60  # fewer do not regain what the start has forgotten
+
+
+@dataclass(frozen=True)
+class Basis:
+    """Hold what a plan is made from: a job that has been trained, and the flags for its stage 2."""
+
+    job: Job
+    trained_epochs: float
+    is_continued: bool
+    stage2_epochs: float | None
+    has_controls: bool = True
+    has_other_network: bool = False
+
+    @property
+    def has_own_course(self) -> bool:
+        """Return whether the flags give stage 2 a start or a length that stage 1 did not have."""
+        if self.is_continued or self.stage2_epochs is None:
+            return self.is_continued
+        return self.stage2_epochs != self.trained_epochs or bool(self.job.config.restarts) or self.has_other_network
 
 
 class Course(NamedTuple):
@@ -21,53 +50,60 @@ class Course(NamedTuple):
     epochs: float | None  # None: as long as stage 1
     schedule: dict[str, Any]  # the settings of the learning rate that differ from stage 1
 
+    @property
+    def settings(self) -> dict[str, Any]:
+        """Return the settings that replace those of stage 1."""
+        if self.epochs is None:
+            return {}
+        return {"epochs": self.epochs, "restarts": (), "max_rounds": None, **self.schedule}
 
-def resolve_course(stage1: Stage1 | FinishedRun) -> Course:
+
+def plan_course(basis: Basis) -> Course:
     """Return the course that the flags ask for."""
-    epochs = continuation.resolve_epochs(stage1)
+    job, epochs = basis.job, choose_epochs(basis)
     if epochs is None:
         return Course(False, None, {})
-    schedule = continuation.shrink_schedule(stage1, epochs)
-    if stage1.config.is_continued:
+    schedule = fit_schedule(basis, epochs)
+    if basis.is_continued:
         return Course(True, epochs, schedule)
-    has_other_milestones = stage1.config.scheduler == "multistep" and epochs != stage1.summary["epochs"]
-    if has_other_milestones and stage1.job.execution.rules.has_scaled_milestones:
+    has_other_milestones = job.config.scheduler == "multistep" and epochs != basis.trained_epochs
+    if has_other_milestones and job.execution.rules.has_scaled_milestones:
         return Course(False, epochs, {"milestones": schedule["milestones"]})
     return Course(False, epochs, {})
 
 
-def is_trained_alike(stage1: Stage1 | FinishedRun) -> bool:
-    """Return whether the flags ask for no other network and no other length than stage 1 has."""
-    config = stage1.config
-    if config.is_continued:
-        return config.stage2_epochs is None
-    return config.model_B in (None, config.model) and config.stage2_epochs in (None, stage1.summary["epochs"])
+def choose_epochs(basis: Basis) -> float | None:
+    """Return the epochs of stage 2 and of its controls; None where the flags leave their length as it is."""
+    if basis.stage2_epochs is not None or not basis.is_continued:
+        return basis.stage2_epochs
+    epochs = LENGTH * basis.trained_epochs
+    if basis.job.execution.rules.has_shortest_continuation:
+        epochs = min(max(epochs, FEWEST_STEPS / basis.job.steps_per_epoch), basis.trained_epochs)
+    return math.floor(round(epochs * 1e6, 3)) / 1e6  # an error of rounding must not add a round
 
 
-def configure_stage2(
-    stage1: Stage1 | FinishedRun, ratio: float, kept: Path | None, course: Course | None = None
-) -> PruningConfig:
-    """Return stage 1's configuration with ``--model_B``, on the samples that the file ``kept`` lists: as many rounds as
-    stage 1 made, or those of the ``course``, or the other network's own length."""
-    config = stage1.config
-    rounds = stage1.summary["rounds"]
-    rounds_trained = stage1.summary.get("rounds_trained")
-    is_cut = stage1.summary["stopped_early"] or rounds_trained is not None and rounds < rounds_trained
-    changes = config.changes_for_model_b if stage1.job.execution.rules.has_own_second_network else {}
-    if changes and config.weights and "size" in stage1.job.dataset.reading:  # which came with the weights
-        changes.setdefault("image_size", stage1.job.dataset.reading["size"])
-    if is_cut:  # --patience ended stage 1 before its time, and stage 2 sees as many samples
-        changes["max_rounds"] = math.ceil(rounds * config.batch_size / changes.get("batch_size", config.batch_size))
-    course = course or resolve_course(stage1)
-    if course.epochs is not None:
-        changes |= {"epochs": course.epochs, "restarts": (), "max_rounds": None, **course.schedule}
-    if config.model_B not in (None, config.model):  # stage 1 may itself have continued
-        changes["start_weights"] = None
-    if config.chooses:
-        changes |= {"choose_ratio": (), "train_ratio": ratio}  # the record says what it was made with
-    changes["rules"] = int(stage1.job.execution.rules)  # also with another network, and under --overwrite
-    model, keep_samples = config.model_B or config.model, None if kept is None else str(kept)
-    if config.model_B and (options := list_own_options(config)):  # the algorithm keeps those of stage 1
-        of_network = select_taken(options, list_takers(networks=[model]))
-        changes["option"] = (*of_network, *select_taken(config.option, list_takers(config.protocol)))
-    return dataclasses.replace(config, model=model, patience=0, keep_samples=keep_samples, ledger=None, **changes)
+def fit_schedule(basis: Basis, epochs: float) -> dict[str, Any]:
+    """Return the settings that fit stage 1's schedule into so many epochs. A cosine fits itself."""
+    config = basis.job.config
+    scale = epochs / basis.trained_epochs
+    planned_epochs = max(end - start for start, end in pairwise([0, *config.restarts, config.epochs]))
+    changes: dict[str, Any] = {
+        "warmup_step": math.ceil(config.warmup_step * scale),
+        "milestones": tuple(milestone * epochs / planned_epochs for milestone in config.milestones),
+    }
+    if config.scheduler == "exponential":  # which could fall only after whole epochs
+        steps = range(1, math.ceil(min(planned_epochs, basis.trained_epochs)))
+        changes["scheduler"] = "multistep" if steps else "constant"
+        changes["milestones"] = tuple(epoch * scale for epoch in steps)
+    return changes
+
+
+def mix_start(job: Job, model_D: Tensor) -> Tensor:
+    """Return the start [D] of a continued training. Buffers, such as BatchNorm's statistics, are those of the model."""
+    P = job.engine.layout.P
+    start_D = model_D.cpu().clone()
+    start_D[:P] = LEARNED_SHARE * start_D[:P] + (1 - LEARNED_SHARE) * job.initial_ND[0, :P].cpu()
+    return start_D
+
+
+forward_names(__name__)

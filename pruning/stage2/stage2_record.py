@@ -51,7 +51,7 @@ class Stage2:
     new_labels: NewLabels | None = None
 
 
-def list_files(stage1: Stage1 | FinishedRun, stage2: Stage2, name: str) -> dict[str, str | bytes]:
+def list_files(stage1: FinishedRun, stage2: Stage2, name: str) -> dict[str, str | bytes]:
     """Return the contents of the files by which a stage 2 differs from stage 1, by their flags. ``name``: of its
     method in records."""
     config, origin = stage1.config, stage2.origin
@@ -71,7 +71,7 @@ def list_kept_samples(ids: Tensor, method: str) -> str:
     return f"# {len(ids)} samples that {method} keeps\n" + "\n".join(map(str, ids.tolist())) + "\n"
 
 
-def describe_cleaning(stage1: Stage1 | FinishedRun, origin: Origin, files: Mapping[str, Any]) -> dict[str, Any]:
+def describe_cleaning(stage1: FinishedRun, origin: Origin, files: Mapping[str, Any]) -> dict[str, Any]:
     """Return the entry ``pruning`` in the config.json of a stage 2 of ``--wrong_labels``."""
     digest = digest_json(files)
     cleaning = {"algorithm": origin.method, "ratio": origin.share, "files": digest, "stage1": stage1.final_state}
@@ -118,7 +118,7 @@ def name_judge(config: PruningConfig, method: str, share: Share) -> str:
     return config.judge if has_check and method not in UNSCORED and share != 1 else ""
 
 
-def describe_selection(stage1: Stage1 | FinishedRun, method: str, *ratios: Share) -> dict[str, Any]:
+def describe_selection(stage1: FinishedRun, method: str, *ratios: Share) -> dict[str, Any]:
     """Return what records say of the selection: nothing where no scores select, or ``top`` goes without saying.
     One that trains to choose also states its cost in ``trainings``. The ``ratios`` of a sweep may have different
     defaults, which are all named."""
@@ -134,7 +134,7 @@ def describe_selection(stage1: Stage1 | FinishedRun, method: str, *ratios: Share
     return {"selection": " or ".join(sorted(selections))}
 
 
-def describe_check_failure(stage1: Stage1 | FinishedRun, method: str, ratio: Share) -> dict[str, str]:
+def describe_check_failure(stage1: FinishedRun, method: str, ratio: Share) -> dict[str, str]:
     """Return what records say where the samples were chosen without the label check."""
     if method in UNSCORED or ratio == 1 or not isinstance(stage1, Stage1):
         return {}
@@ -160,7 +160,7 @@ def find_controlled_method(config: PruningConfig) -> str:
     return "if" if config.prunes_by in (None, *UNSCORED) else str(config.prunes_by)
 
 
-def is_weighted_by_samples(stage1: Stage1 | FinishedRun, pruning: Mapping[str, Any]) -> bool:
+def is_weighted_by_samples(stage1: FinishedRun, pruning: Mapping[str, Any]) -> bool:
     """Return whether the workers lose different shares, and count by what they keep. So do those of the controls."""
     if pruning.get("scope") != "global":
         return pruning.get("is_reweighted", False)

@@ -12,8 +12,8 @@ from decentralized.data.corrections.sample_lists import stamp_data
 from decentralized.former_names import forward_names
 from decentralized.pruning import legacy
 from decentralized.pruning.stage2 import continuation, folders
-from decentralized.pruning.stage2.stage2_course import configure_stage2
-from decentralized.pruning.stage2.stage2_plan import TrainingPlan
+from decentralized.pruning.stage2.placed_plan import TrainingPlan
+from decentralized.pruning.stage2.stage2_settings import list_settings
 from decentralized.training.core.data_split import load_data
 from decentralized.training.runner import prepare_run
 from decentralized.training.scoring.stage1 import FinishedRun, Stage1
@@ -28,7 +28,7 @@ C = TypeVar("C", bound=Config)
 Trained = tuple[dict[str, Any], Path]  # the summary and the folder of a training
 
 
-def train_by_plan(stage1: Stage1 | FinishedRun, plan: TrainingPlan, reuse: bool) -> Trained:
+def train_by_plan(stage1: FinishedRun, plan: TrainingPlan, reuse: bool) -> Trained:
     """Train or finish a stage 2. ``reuse``: take a stored one with the same settings, even without ``--resume``."""
     run_dir, pruning = plan.run_dir, plan.record
     if plan.is_needless:
@@ -36,8 +36,8 @@ def train_by_plan(stage1: Stage1 | FinishedRun, plan: TrainingPlan, reuse: bool)
     if isinstance(stage1, Stage1):
         stage1.run.release()
         stage1.run.layer_fits.clear()
-    config = configure_stage2(stage1, pruning["ratio"], None, plan.course)
-    config = dataclasses.replace(config, worker_weights=plan.worker_weights)
+    settings = plan.settings or list_settings(stage1, pruning["ratio"], plan.course)  # a program's own plan has none
+    config = dataclasses.replace(stage1.config, **{**settings, "worker_weights": plan.worker_weights})
     config = folders.decide_on_resume(config, run_dir, pruning, reuse)
     files = plan.files
     if plan.course.is_continued:
@@ -81,7 +81,7 @@ def name_files(config: C, paths: Mapping[str, Path]) -> C:
     return dataclasses.replace(config, **flags)
 
 
-def stamp_list(stage1: Stage1 | FinishedRun, config: PruningConfig, stage2: RunFolder, flag: str, text: str) -> str:
+def stamp_list(stage1: FinishedRun, config: PruningConfig, stage2: RunFolder, flag: str, text: str) -> str:
     """Return a list with the stamp of its data, unless the stored stage 2 is bound to the list without one."""
     if not stage1.config.overwrite and legacy.is_bound_without_stamp(stage2, flag, text):
         return text

@@ -18,13 +18,13 @@ from decentralized.data.tasks.task import Task
 from decentralized.pruning.rules.stored_harm import explain_missing_harm
 from decentralized.pruning.stage2.folders import comparison_name, find_stage2, label_judge
 from decentralized.pruning.stage2.losing_groups import find_losers, list_missed_classes
-from decentralized.pruning.stage2.stage2_course import resolve_course
 from decentralized.pruning.stage2.stage2_record import (
     count_steps_and_folds,
     describe_check_failure,
     describe_selection,
     name_judge,
 )
+from decentralized.pruning.stage2.stage2_settings import resolve_course
 from decentralized.training.labels.checked_run import prepare_check
 from decentralized.training.labels.record_store import load_record
 from decentralized.training.labels.refit.picked_checks import has_picked_checks
@@ -45,7 +45,7 @@ Predictions = tuple[np.ndarray, np.ndarray, np.ndarray]
 
 
 def compare_stages(
-    stage1: Stage1 | FinishedRun,
+    stage1: FinishedRun,
     method: str,
     ratio: Share,
     stage2: tuple[dict[str, Any], Path],
@@ -126,7 +126,7 @@ def compare_stages(
     return record
 
 
-def describe_judging(stage1: Stage1 | FinishedRun, method: str, ratio: Share) -> dict[str, Any]:
+def describe_judging(stage1: FinishedRun, method: str, ratio: Share) -> dict[str, Any]:
     """Return the name and the own accuracy of the pretrained judge of a stage 2, if it has one."""
     if method == "random" or not name_judge(stage1.config, method, ratio):
         return {}
@@ -135,7 +135,7 @@ def describe_judging(stage1: Stage1 | FinishedRun, method: str, ratio: Share) ->
     return {"judge": stage1.config.judge, "judge_accuracy": judge.test_accuracy}
 
 
-def count_removers(stage1: Stage1 | FinishedRun, run_dir: Path) -> dict[str, int]:
+def count_removers(stage1: FinishedRun, run_dir: Path) -> dict[str, int]:
     """Count the removed samples whose label the judge calls wrong, and the others, which the scores have chosen."""
     removed = np.setdiff1d(stage1.job.train_ids.numpy(), np.concatenate(read_partition(run_dir)))
     by_judge = int(load_record(stage1, is_pruning=True).is_wrong_n[removed].sum())
@@ -165,7 +165,7 @@ def _subtract_summaries(task: Task, after: dict[str, Any], before: dict[str, Any
     return differences
 
 
-def describe_training_change(stage1: Stage1 | FinishedRun) -> dict[str, Any]:
+def describe_training_change(stage1: FinishedRun) -> dict[str, Any]:
     """Return the ``epochs`` and the ``models`` of both stages, each only where they differ, for a record."""
     config = stage1.config
     changes: dict[str, Any] = {"is_distilled": True} if config.distill else {}

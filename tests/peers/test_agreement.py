@@ -1,5 +1,6 @@
 """Owners agree on classes, columns and scaling as if their data were pooled, or learn who differs and what to do."""
 
+import multiprocessing
 import re
 
 import numpy as np
@@ -9,9 +10,14 @@ import torch
 
 from decentralized.data.columns.quantiles import measure_scale
 from decentralized.data.core.kinds import Images
+from decentralized.peers.agreement import joint_counts
 from decentralized.peers.exchange.pools import Disagreement
+from decentralized.peers.links.owner_keys import make_key
+from decentralized.peers.team_file import make_team
 from decentralized.utils.errors import UsageError
 from tests.peers.teams import SmallTeam, make_patients, write_images
+from tests.peers.test_typed_commands import run_processes
+from tests.released.interrupted_team import find_free_address
 
 pytestmark = [
     pytest.mark.usefixtures("bare_results"),
@@ -176,3 +182,39 @@ def test_the_rows_of_all_owners_decide_whether_a_table_is_wide(tmp_path, rows, n
     table = pd.DataFrame(np.random.default_rng(0).normal(size=(2 * rows, 40)).round(2)).add_prefix("gene")
     table["label"] = np.where(table.gene0 > 0, "ill", "well")
     assert agree(tmp_path, [table[:rows], table[rows:]], "--epochs 1").config.model == network
+
+
+def make_wide_table(k, columns):
+    """Return numbers, beside a category, a date, a constant, a name of the owner and a code for missing values."""
+    rng = np.random.default_rng(k)
+    table = pd.DataFrame(rng.normal(k, 1, (120, columns))).add_prefix("x")
+    days = pd.Timestamp("2020-01-01") + pd.to_timedelta(rng.integers(0, 900, 120), "D")
+    table = table.assign(fur=rng.choice(["red", "grey"], 120), seen=days, one=1, site=k, label=["a", "b"] * 60)
+    table.loc[:9, "x0"] = -999 if k else np.nan
+    table["x1"] = (table.x1 + 50) * (1000 if k == 2 else 1)
+    return table
+
+
+@pytest.mark.parametrize("most_counts", [joint_counts.MOST_COUNTS, 25_000, 1])
+def test_joint_sums_give_the_columns_and_notes_of_single_ones(tmp_path, monkeypatch, most_counts):
+    tables = [make_wide_table(k, columns=5) for k in range(3)]
+    monkeypatch.setattr(joint_counts, "MOST_COUNTS", most_counts)
+    monkeypatch.setattr(joint_counts, "MOST_AT_ONCE", 4)
+    new = agree(tmp_path / "new", tables).dataset
+    monkeypatch.setattr("decentralized.peers.team_file.FORMAT", 16)
+    old = agree(tmp_path / "old", tables).dataset
+    assert new.reading["columns"] == old.reading["columns"] and torch.equal(new.inputs_n.isnan(), old.inputs_n.isnan())
+    assert new.notes == old.notes and any("check its unit" in note for note in new.notes)
+
+
+@pytest.mark.slow
+@pytest.mark.skipif("forkserver" not in multiprocessing.get_all_start_methods(), reason="processes are forked")
+def test_owners_without_a_port_agree_on_384_columns_in_50_exchanges(tmp_path):
+    owners = "bonn", "graz", "lyon"
+    cards = [make_key(name, find_free_address() if name == "bonn" else None, tmp_path / "keys").card for name in owners]
+    make_team(tmp_path / "team.json", cards, {"dataset_name": "table"})
+    for k, name in enumerate(owners):
+        make_wide_table(k, columns=384).to_csv(tmp_path / f"{name}.csv", index=False)
+    commands = [f"check team.json --key keys/{name}.key --dataset_path {name}.csv".split() for name in owners]
+    run_processes([(tmp_path, words) for words in commands])
+    assert 10 < len(list(tmp_path.glob("results/*-lyon/journal/0/*"))) <= 50

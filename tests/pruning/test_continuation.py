@@ -15,7 +15,7 @@ from decentralized import main, main_pruned
 from decentralized.data.core.batches import Samples
 from decentralized.pruning.experiment.cell_prunings import Prunings
 from decentralized.pruning.kept_samples import select_kept_samples
-from decentralized.pruning.stage2 import continuation
+from decentralized.pruning.stage2 import continuation, stage2_course
 from decentralized.pruning.stage2.stage2_run import configure_stage2
 from decentralized.training.labels.checked_run import choose_judging_rounds
 from decentralized.training.scoring.stage1 import open_stage1
@@ -42,6 +42,7 @@ def open_run(folder, *flags):
 def allow_few_steps():
     """Let these tiny runs continue for a quarter, as long ones do. test_stage2_plan.py has the lower limit."""
     with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(stage2_course, "FEWEST_STEPS", 1)
         patch.setattr(continuation, "FEWEST_STEPS", 1)
         yield
 
@@ -220,7 +221,7 @@ def test_every_kind_of_stage_2_continues(tmp_path, capsys, flags):
 @pytest.mark.filterwarnings("ignore:.*keeps random weights")
 @pytest.mark.parametrize("trainable", ["all", "head", "lora"])
 def test_without_the_initial_part_a_program_starts_at_its_model(tmp_path, monkeypatch, trainable):
-    monkeypatch.setattr(continuation, "LEARNED_SHARE", 1.0)
+    monkeypatch.setattr(stage2_course, "LEARNED_SHARE", 1.0)
     run = dl.train(load_digits(return_X_y=True), "mlp", epochs=4, trainable=trainable, results_dir=tmp_path, quiet=True)
     pruned = run.prune("random", keep=0.5, stage2_from="stage1", control=False)
     assert pruned.history.consensus_val_loss.iloc[0] == pytest.approx(run.history.consensus_val_loss.iloc[-1], rel=1e-5)

@@ -7,9 +7,9 @@ import torch
 
 from decentralized import main, main_pruned
 from decentralized.pruning.kept_samples import draw_as_many, select_stage2
-from decentralized.pruning.stage2.stage2_course import resolve_course
-from decentralized.pruning.stage2.stage2_plan import resolve_plans
+from decentralized.pruning.stage2.placed_plan import resolve_plans
 from decentralized.pruning.stage2.stage2_record import Origin, Stage2
+from decentralized.pruning.stage2.stage2_settings import resolve_course
 from decentralized.training.scoring.stage1 import open_stage1
 from decentralized.utils.config.parser import parse
 from decentralized.utils.config.pruning_flags import PruningConfig

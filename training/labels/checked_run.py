@@ -20,7 +20,7 @@ from decentralized.training.labels.label_noise import OtherOwners
 from decentralized.training.measuring.evaluation_plan import evenly_spread, is_large_run
 from decentralized.training.protocols import load_protocol
 from decentralized.training.scoring.score_cache import locate_folds
-from decentralized.training.scoring.stage1 import FinishedRun, Stage1
+from decentralized.training.scoring.stage1 import FinishedRun
 from decentralized.training.storage import checkpoint
 from decentralized.training.storage.kept_models import choose_rounds, read_model
 from decentralized.training.storage.legacy import rename_first_tensors
@@ -71,7 +71,7 @@ class CheckedRun:
         return models_RD
 
 
-def prepare_check(run: FinishedRun | Stage1, is_quick: bool = False) -> CheckedRun:
+def prepare_check(run: FinishedRun, is_quick: bool = False) -> CheckedRun:
     """Return what the check needs of a simulated run. ``is_quick``: only every third model judges, up to the last."""
     rounds = sorted(choose_rounds(run.summary["rounds"])[::-3]) if is_quick else choose_judging_rounds(run)
     read_models, read_last = partial(find_models, run, rounds), partial(find_models, run, rounds[-1:])
@@ -95,7 +95,7 @@ def has_photographs(job: Job) -> bool:
     return is_large and data.task.one_class and job.config.dataset_name != "digits"
 
 
-def has_brief_check(run: FinishedRun | Stage1) -> bool:
+def has_brief_check(run: FinishedRun) -> bool:
     """Return whether two models and one fit judge the labels. After a short training on photographs, eight would cost
     half as much as that training, and judge no better (docs/measurements/labels-results.md)."""
     job = run.job
@@ -104,7 +104,7 @@ def has_brief_check(run: FinishedRun | Stage1) -> bool:
     return job.execution.rules.has_brief_label_check and has_photographs(job) and is_short and not is_frozen
 
 
-def choose_judging_rounds(run: FinishedRun | Stage1) -> list[int]:
+def choose_judging_rounds(run: FinishedRun) -> list[int]:
     """Return the rounds whose models judge the labels: two in a brief check, three in another short and large run
     without checked labels, and otherwise eight."""
     job = run.job
@@ -118,7 +118,7 @@ def choose_judging_rounds(run: FinishedRun | Stage1) -> list[int]:
     return rounds
 
 
-def find_models(run: FinishedRun | Stage1, rounds: list[int]) -> Iterator[Tensor]:
+def find_models(run: FinishedRun, rounds: list[int]) -> Iterator[Tensor]:
     """Yield the models [R, D] after these rounds, the last of which is the run's: kept ones, or else by replay."""
     job = run.job
     protocol = load_protocol(job.config)
@@ -136,7 +136,7 @@ def find_models(run: FinishedRun | Stage1, rounds: list[int]) -> Iterator[Tensor
                 if event.done == done:
                     break
             yield select_models(job, fleet)
-    final = run.read_finished_run().final if isinstance(run, Stage1) else run.final
+    final = run.read_final()
     checkpoint.restore(fleet, rename_first_tensors(final.tensors))
     fleet.isolated = set(final.state.get("isolated", ()))
     yield select_models(job, fleet)

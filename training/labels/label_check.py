@@ -33,7 +33,7 @@ from decentralized.training.labels.refit.picked_checks import set_picked_aside
 from decentralized.training.labels.related_samples import count_seen_tests
 from decentralized.training.labels.sample_record import TRAIN, VAL, Rule, SampleRecord
 from decentralized.training.labels.value_outliers import judge_values
-from decentralized.training.scoring.stage1 import FinishedRun, Stage1
+from decentralized.training.scoring.stage1 import FinishedRun
 from decentralized.utils.errors import UsageError
 from decentralized.utils.stored.stopwatch import CHOOSING, count_time
 
@@ -42,7 +42,7 @@ FEWEST_IN_TEAM = 10  # of an owner, where the other owners tell how good the mod
 
 
 @count_time(CHOOSING)
-def check_labels(run: FinishedRun | Stage1, has_test: bool = True, is_quick: bool = False) -> SampleRecord:
+def check_labels(run: FinishedRun, has_test: bool = True, is_quick: bool = False) -> SampleRecord:
     """Judge every label of a simulated run. ``is_quick``: by three of its models instead of eight."""
     record = judge_labels(set_picked_aside(prepare_check(run, is_quick)), has_test)
     if model_outputs.find_scenes(record.run) is None:
@@ -57,7 +57,8 @@ def judge_labels(run: CheckedRun, has_test: bool = True) -> SampleRecord:
     check_task(job.dataset.task)
     if run.is_brief and not can_refit(job):
         return judge_briefly(run, has_test)
-    is_small_owner = run.owner is not None and job.dataset.checks is None  # which needs all its held-out samples
+    # Such an owner needs all its held-out samples to measure what its model has memorized.
+    is_small_owner = run.owner is not None and job.dataset.checks is None and not run.is_of_judge
     if has_test and job.execution.rules.has_one_label_check and not is_small_owner:
         return judge_in_two_fits(run)[1]
     return judge_together(run, has_test)

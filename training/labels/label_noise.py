@@ -95,15 +95,18 @@ class OtherOwners:
         """Return the recognized share of each class. One more miss is assumed, since small counts are partly luck."""
         return self.recognized_C / (self.samples_C + 1)
 
+    @property
+    def lead(self) -> float:
+        """Return the balanced accuracy minus that of chance; 0 where fewer than two classes were tested."""
+        is_tested_C = self.samples_C > 0
+        if is_tested_C.sum() < 2:
+            return 0.0
+        return float(np.mean(self.recognized_C[is_tested_C] / self.samples_C[is_tested_C]) - 1 / len(self.samples_C))
+
     def vouch_for(self, outputs_mC: np.ndarray, labels_m: np.ndarray) -> bool:
         """Return whether an owner may trust these outputs: the model is good at the others, and agrees with most of
         these labels. If it does not, these samples are unlike the others', and their results say nothing here."""
-        is_tested_C = self.samples_C > 0
-        if is_tested_C.sum() < 2 or np.mean(outputs_mC.argmax(1) != labels_m) > HIGHEST_RATE:
-            return False
-        accuracy = np.mean(self.recognized_C[is_tested_C] / self.samples_C[is_tested_C])
-        chance = 1 / len(self.samples_C)
-        return bool(accuracy - chance >= TRUSTED)
+        return bool(self.lead >= TRUSTED and np.mean(outputs_mC.argmax(1) != labels_m) <= HIGHEST_RATE)
 
 
 @dataclass(frozen=True)

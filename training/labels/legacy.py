@@ -17,7 +17,7 @@ from decentralized.training.labels.model_outputs import is_solved
 from decentralized.training.labels.refit.checked_judgement import can_refit
 from decentralized.training.labels.sample_record import TEST, SampleRecord
 from decentralized.training.measuring.evaluation_plan import is_large_run
-from decentralized.training.scoring.stage1 import FinishedRun, Stage1
+from decentralized.training.scoring.stage1 import FinishedRun
 from decentralized.utils.errors import UsageError
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_files import read_json
@@ -26,7 +26,7 @@ from decentralized.utils.stored.tensor_files import read_tensors
 LONG_TRAINING = 25  # epochs, beside which the whole label check costs little
 
 
-def check_as_format_12(run: FinishedRun | Stage1) -> SampleRecord:
+def check_as_format_12(run: FinishedRun) -> SampleRecord:
     """Check the training and validation labels. After a short training of a large run, three models judge."""
     is_quick = is_large_run(run.job) and run.summary["epochs"] < LONG_TRAINING
     return check_labels(run, has_test=False, is_quick=is_quick)
@@ -40,12 +40,12 @@ def narrow_wrong_labels(record: SampleRecord, method: str) -> np.ndarray:
     return is_wrong_n if job.execution.rules.has_one_label_check else is_wrong_n & ~np.any(record.harm[method], axis=0)
 
 
-def locate_old_cache(run: FinishedRun | Stage1, kind: str) -> Path:
+def locate_old_cache(run: FinishedRun, kind: str) -> Path:
     """Return the file of the doubts, the labels or the removals."""
     return RunFolder(run.folder).influence_path / f"{kind}-{run.final_state[:12]}.safetensors"
 
 
-def read_old_caches(run: FinishedRun | Stage1) -> dict[str, dict[str, Any]]:
+def read_old_caches(run: FinishedRun) -> dict[str, dict[str, Any]]:
     """Return the sound ones as parts of the record's file."""
 
     def read_arrays(path: Path) -> dict[str, Any]:

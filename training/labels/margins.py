@@ -25,7 +25,7 @@ def load_margins(stage1: Stage1) -> np.ndarray:
 def measure_margins(stage1: Stage1) -> np.ndarray:
     """Return the area under the margin [n]: by how much the label leads the next class, in the mean of training."""
     ids_m, labels_n = stage1.job.train_ids.numpy(), stage1.job.dataset.targets_n.numpy()
-    run = prepare_check(stage1.read_finished_run())
+    run = prepare_check(stage1)
     probabilities_SmC = softmax(collect_outputs(run, has_test=False)[:, : len(ids_m)], 2)
     is_label_mC = labels_n[ids_m, None] == np.arange(probabilities_SmC.shape[2])
     margins_n = np.zeros(len(labels_n))

@@ -14,6 +14,7 @@ K of them, F features, A = F + 1 with a bias.
 from __future__ import annotations
 
 from dataclasses import replace
+from functools import partial
 
 import numpy as np
 import torch
@@ -47,6 +48,7 @@ MOST_SHIFT = 1.0  # of the log odds of each label
 CHANCE = 0.05  # below it, the judge is clearly worse or better than a model
 CLEAR_SCORE = 3.0  # standard deviations above chance
 USEFUL_LEAD = 0.05  # of the AUROC over chance
+USEFUL_RECOGNITION = 0.15  # the lead over chance at the other owners of a team
 
 
 @count_time(CHOOSING)
@@ -57,6 +59,13 @@ def check_with_network(run: CheckedRun, name: str) -> SampleRecord:
     n = len(job.train_ids)
     features_mF = compute_features(job, name)
     features_mF = (features_mF - features_mF[:n].mean(0)) / features_mF[:n].std(0).clamp(min=CONSTANT)
+    return check_with_features(run, name, features_mF)
+
+
+def check_with_features(run: CheckedRun, name: str, features_mF: Tensor) -> SampleRecord:
+    """Return the same from that network's standardized features. A real owner's run has the sums of the others."""
+    job = run.job
+    n = len(job.train_ids)
     run = set_picked_aside(run)
     judge = replace_inputs(run, features_mF)
     unjudged = list_samples(judge, has_test=True)
@@ -74,11 +83,13 @@ def check_with_network(run: CheckedRun, name: str) -> SampleRecord:
         is_seeing = beats_chance(unjudged, logits_mC, unjudged.part_m == VAL)
     else:
         record = judge_labels(judge)
-        left_out_mC, _ = solve_leaving_out(judge.job, trust_m=record.is_train_m)
-        logits_mC, _ = solve_leaving_out(judge.job, trust_m=record.is_train_m & ~record.judgement.is_wrong_m)
+        solve = partial(solve_leaving_out, judge.job, other_sums_S=run.other_sums_S)
+        left_out_mC, _ = solve(trust_m=record.is_train_m)
+        logits_mC, _ = solve(trust_m=record.is_train_m & ~record.judgement.is_wrong_m)
         is_seeing = False
 
     # To a judge that sees nothing, every label is more likely wrong than right.
+    is_seeing |= run.others is not None and run.others.lead >= USEFUL_RECOGNITION  # an owner may have a single class
     is_blind = not (is_seeing or beats_chance(unjudged, left_out_mC, unjudged.part_m != TEST))
     if is_blind:
         record = replace(unjudged, judgement=withhold_verdicts(record), margin_m=record.margin_m)

@@ -17,6 +17,7 @@ import numpy as np
 import torch
 
 from decentralized.attribution.harm import Harm
+from decentralized.former_names import forward_names
 from decentralized.training.labels import legacy
 from decentralized.training.labels.checked_run import prepare_check
 from decentralized.training.labels.label_check import add_test_verdicts, check_labels, list_samples
@@ -26,7 +27,7 @@ from decentralized.training.labels.misfiled_batches import Batch
 from decentralized.training.labels.pretrained_judge import check_with_network
 from decentralized.training.labels.refit.picked_checks import mark_as_picked
 from decentralized.training.labels.sample_record import TEST, JudgeResult, SampleRecord, WrongCounts
-from decentralized.training.scoring.stage1 import FinishedRun, Stage1
+from decentralized.training.scoring.stage1 import FinishedRun
 from decentralized.utils.config.pruning_flags import KnownJudge
 from decentralized.utils.digest import digest_json
 from decentralized.utils.errors import UsageError
@@ -35,11 +36,10 @@ from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_files import write_json
 from decentralized.utils.stored.tensor_files import read_tensors, write_tensors
 
-Run = FinishedRun | Stage1
 Parts = dict[str, dict[str, Any]]  # the fields of each part: arrays, or what JSON holds
 
 
-def load_record(run: Run, is_pruning: bool = False) -> SampleRecord:
+def load_record(run: FinishedRun, is_pruning: bool = False) -> SampleRecord:
     """Return the record with its label check. If that fails, only a pruning goes on: its record has a ``failure``."""
     record = read_record(run, has_old_check=is_pruning)
     if name := run.config.check_with:
@@ -68,7 +68,7 @@ def load_record(run: Run, is_pruning: bool = False) -> SampleRecord:
     return store_check(run, check)
 
 
-def store_check(run: Run, check: SampleRecord) -> SampleRecord:
+def store_check(run: FinishedRun, check: SampleRecord) -> SampleRecord:
     """Store a label check beside those of other judges, and return the record with it."""
     judgement = vars(check.judgement) | {"batches": list(map(vars, check.judgement.batches))}
     details: dict[str, Any] = {"are_checks_picked": check.are_checks_picked, "seen_tests": check.seen_tests}
@@ -84,7 +84,7 @@ def report_counts(record: SampleRecord) -> SampleRecord:
     return record
 
 
-def name_judge_suffix(run: Run) -> str:
+def name_judge_suffix(run: FinishedRun) -> str:
     """Return the ending of the stored parts and files that depend on the judge."""
     config = run.config
     if isinstance(config.check_with, KnownJudge):
@@ -92,13 +92,13 @@ def name_judge_suffix(run: Run) -> str:
     return f"-{digest_json([config.check_with, config.has_added_checks])[:8]}" if config.check_with else ""
 
 
-def gives_test_labels_back(run: Run) -> bool:
+def gives_test_labels_back(run: FinishedRun) -> bool:
     """Return whether a pruning shows verdicts on test labels, which cost time and select nothing. It does in
     the cleaned.csv of the user's own data."""
     return not (run.job.execution.rules.has_deferred_test_labels and is_published_data(run.config.dataset_name))
 
 
-def read_record(run: Run, has_old_check: bool = True) -> SampleRecord:
+def read_record(run: FinishedRun, has_old_check: bool = True) -> SampleRecord:
     """Return what is stored of the record, and compute nothing. ``has_old_check``: prefer the check by which an older
     version has pruned, although it lacks the model's probabilities."""
     parts = read_parts(run)
@@ -130,7 +130,7 @@ def read_record(run: Run, has_old_check: bool = True) -> SampleRecord:
     return record if record.judge or run.job.execution.rules.has_own_doubts else legacy.confuse_test_rows(record)
 
 
-def store_harm(run: Run, record: SampleRecord, method: str) -> None:
+def store_harm(run: FinishedRun, record: SampleRecord, method: str) -> None:
     """Store a method's harm, which a pruning has added to the record."""
     store_parts(run, {f"harm by {method}": record.harm[method]._asdict()})
     write_counts(record)
@@ -144,7 +144,7 @@ def write_counts(record: SampleRecord) -> None:
     write_json(RunFolder(record.run.folder).counts_path, {"lines": lines, "rules": describe_rules(record)})
 
 
-def read_parts(run: Run) -> Parts:
+def read_parts(run: FinishedRun) -> Parts:
     """Return the stored parts, and those that only an older version has stored."""
     parts = legacy.read_old_caches(run)
     for key, tensor in _read_file(run).items():
@@ -154,7 +154,7 @@ def read_parts(run: Run) -> Parts:
     return parts
 
 
-def store_parts(run: Run, parts: Parts) -> None:
+def store_parts(run: FinishedRun, parts: Parts) -> None:
     """Add parts to the file, or replace them."""
     tensors = _read_file(run)
     for part, fields in parts.items():
@@ -167,12 +167,15 @@ def store_parts(run: Run, parts: Parts) -> None:
     write_tensors(_locate_file(run), tensors)
 
 
-def _read_file(run: Run) -> dict[str, torch.Tensor]:
+def _read_file(run: FinishedRun) -> dict[str, torch.Tensor]:
     with contextlib.suppress(OSError, ValueError):  # what is missing or damaged is computed again
         # Copies, since Windows cannot replace a file while its tensors are mapped.
         return {name: tensor.clone() for name, tensor in read_tensors(_locate_file(run)).items()}
     return {}
 
 
-def _locate_file(run: Run) -> Path:
+def _locate_file(run: FinishedRun) -> Path:
     return RunFolder(run.folder).influence_path / f"record-{run.final_state[:12]}.safetensors"
+
+
+forward_names(__name__)

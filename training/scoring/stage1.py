@@ -76,30 +76,44 @@ Introduce = Callable[[PruningConfig, Job], None]
 
 @dataclass
 class FinishedRun:
-    """A finished stage 1 with its ``final`` checkpoint; the other fields are those of :class:`Stage1`."""
+    """A finished stage 1. ``folder``: where its scores and stage 2 are. ``final``: its last checkpoint, if that is held
+    in memory. ``final_state``: the digest of that checkpoint's tensors."""
 
     config: PruningConfig
     folder: Path
     run_dir: Path
     job: Job
     summary: dict[str, Any]
-    final: checkpoint.Checkpoint
+    final: checkpoint.Checkpoint | None
     final_state: str
 
+    def read_final(self) -> checkpoint.Checkpoint:
+        """Return the last checkpoint."""
+        return self.final or read_final_state(self.run_dir, self.job, self.summary)
 
-@dataclass
-class Stage1:
-    """A finished stage 1, opened for scoring. ``folder``: where its scores and stage 2 are. ``final_state``: the digest
-    of the final checkpoint's tensors."""
 
-    config: PruningConfig
-    folder: Path
-    run_dir: Path
-    job: Job
+@dataclass(init=False)
+class Stage1(FinishedRun):
+    """A finished stage 1, opened for scoring."""
+
     run: RecordedRun
-    summary: dict[str, Any]
-    final_state: str
-    _codes: dict[str, str | None] = dataclasses.field(default_factory=dict, repr=False)
+    _codes: dict[str, str | None] = dataclasses.field(repr=False)
+
+    def __init__(
+        self,
+        config: PruningConfig,
+        folder: Path,
+        run_dir: Path,
+        job: Job,
+        run: RecordedRun,
+        summary: dict[str, Any],
+        final_state: str,
+        _codes: dict[str, str | None] | None = None,
+        final: checkpoint.Checkpoint | None = None,
+    ):
+        super().__init__(config, folder, run_dir, job, summary, final, final_state)
+        self.run = run
+        self._codes = {} if _codes is None else _codes
 
     @property
     def model_of_worker(self) -> int | None:
@@ -143,7 +157,7 @@ class Stage1:
 
     def read_finished_run(self) -> FinishedRun:
         """Return this run with its last checkpoint."""
-        final = read_final_state(self.run_dir, self.job, self.summary)
+        final = self.read_final()
         return FinishedRun(self.config, self.folder, self.run_dir, self.job, self.summary, final, self.final_state)
 
     def job_on(self, kept_ids: Tensor) -> Job:
@@ -178,7 +192,7 @@ def open_stage1(config: PruningConfig, introduce: Introduce | None = None) -> St
     config = select_methods(config)
     check_scorable(config)
     found = open_finished_run(config, introduce)
-    folder, run_dir, summary, final = found.folder, found.run_dir, found.summary, found.final
+    folder, run_dir, summary, final = found.folder, found.run_dir, found.summary, found.read_final()
     obstacle = find_scoring_obstacle(found.job, summary, run_dir)
     if obstacle and (needs_derivative(config) or not config.only_explains):
         raise UsageError(obstacle)

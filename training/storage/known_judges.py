@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from decentralized.training.core.judge_features import digest_network
-from decentralized.utils.config.pruning_flags import KnownJudge, PruningConfig
+from decentralized.utils.config.pruning_flags import KnownJudge, PruningConfig, shorten_judge_name
 from decentralized.utils.digest import digest_json
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.command import compute_once
@@ -37,29 +37,39 @@ def recognize_judge(config: PruningConfig, folder: Path) -> PruningConfig:
     if not config.check_with or isinstance(config.check_with, KnownJudge):
         return config
     name, has_added_checks = str(config.check_with), config.has_added_checks
+    try:
+        entry = find_entry(name, folder, has_added_checks, config.overwrite)
+    except UsageError:  # it is said if the judge has to run
+        return config
+    return replace(config, check_with=KnownJudge.create(name, has_added_checks, entry.label, entry.key))
+
+
+def find_entry(name: str, folder: Path, has_added_checks: bool = False, is_overwriting: bool = False) -> Entry:
+    """Return what a run knows of a judge. Raise UsageError if it is new, and cannot be loaded."""
     entries = read_entries(folder)
     alike = [entry for entry in entries if entry.has_added_checks == has_added_checks]
     namesakes = [entry for entry in alike if entry.name == name]
     try:
         digest = compute_once("digest of the judge", name, lambda: digest_network(name))
         entry = next((entry for entry in alike if entry.digest == digest), None)
-    except UsageError:  # it is said if the judge has to run
+    except UsageError:
         if not namesakes:
-            return config
+            raise
         entry = namesakes[-1]
         say_once(f"{name} cannot be loaded, so the stored verdicts of that name are used")
 
     if entry is None:
-        is_label_taken = config.judge in list_taken_labels(folder, entries, name)
-        label = f"{config.judge}-{digest[:6]}" if is_label_taken else config.judge
-        is_first = not namesakes and not config.overwrite  # older verdicts do not say whose they are
+        label = shorten_judge_name(name, has_added_checks)
+        if label in list_taken_labels(folder, entries, name):
+            label += f"-{digest[:6]}"
+        is_first = not namesakes and not is_overwriting  # older verdicts do not say whose they are
         key = digest_json([name if is_first else digest, has_added_checks])[:8]
         entry = Entry(name, has_added_checks, digest, label, key)
         if namesakes:
             say_once(f"{name} has changed since it judged this run: the new judge is called {label}")
         locate_entries(folder).parent.mkdir(exist_ok=True)
         write_json(locate_entries(folder), {"judges": [*entries, entry]})
-    return replace(config, check_with=KnownJudge.create(name, has_added_checks, entry.label, entry.key))
+    return entry
 
 
 def list_taken_labels(folder: Path, entries: list[Entry], name: str) -> set[str]:

@@ -506,8 +506,7 @@ class PruningConfig(
         """Return the short name of the judge in folders and legends; empty without one."""
         if isinstance(self.check_with, KnownJudge):
             return self.check_with.label
-        name = re.sub(r"[^\w.-]", "-", re.split(r"[:/\\]", (self.check_with or "").rstrip("/\\"))[-1])
-        return f"{name}+val" if self.has_added_checks else name
+        return shorten_judge_name(self.check_with or "", self.has_added_checks)
 
     @property
     def changes_for_model_b(self) -> dict[str, Any]:
@@ -580,8 +579,7 @@ class PruningConfig(
         for method in WITH_TWO_FORMULAS if self.score_formula == "centred" else ():
             if options := self._list_published_options(method):
                 raise UsageError(f"--score_formula centred has no --{options[0]}: remove one of them.")
-        if self.check_with is not None and not self.check_with.startswith(("hf:", "timm:")):
-            raise UsageError(f"--check_with {self.check_with}: give hf:NAME or timm:NAME, a pretrained network.")
+        check_judge_name(self.check_with)
         if self.check_with and self.dp_noise is not None:
             raise UsageError("--check_with cannot be combined with --dp_noise, whose guarantee would not cover it.")
         if self.distill:
@@ -632,6 +630,18 @@ class PruningCommand(PruningConfig):
         if not rules.has_image_defaults_to_score or given.keys() & EXCLUDING or is_other_data:
             return defaults
         return defaults | IMAGE_DEFAULTS
+
+
+def check_judge_name(name: str | None) -> None:
+    """Raise :class:`UsageError` unless ``--check_with`` names a pretrained network, or is not given."""
+    if name is not None and not name.startswith(("hf:", "timm:")):
+        raise UsageError(f"--check_with {name}: give hf:NAME or timm:NAME, a pretrained network.")
+
+
+def shorten_judge_name(name: str, has_added_checks: bool = False) -> str:
+    """Return what folders and legends usually call a judge."""
+    short_name = re.sub(r"[^\w.-]", "-", re.split(r"[:/\\]", name.rstrip("/\\"))[-1])
+    return f"{short_name}+val" if has_added_checks else short_name
 
 
 def read_network_settings(words: Iterable[str]) -> dict[str, Any]:

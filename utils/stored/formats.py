@@ -382,6 +382,10 @@ class Rules(int):
     has_resnet_recipe = Since(17)
     # ResNets and the quick networks get crops in long trainings; before, the first always and the others never
     has_crops_by_length = Since(17)
+    # the columns of a team's tables share their masked sums; before, each had its own
+    has_joint_counts = Since(17)
+    # a team draws its random control as a simulation does; before, each owner drew as many samples as it kept
+    has_shared_control = Since(17)
 
 
 def record_rules(rules: int) -> dict[str, int]:

@@ -130,6 +130,7 @@ def pruned(trained, tmp_path_factory):
 
 @pytest.mark.slow
 def test_stage_1_stays_and_both_trainings_have_its_start_and_its_rounds(trained, pruned):
+    sizes = []
     for k, run in enumerate(pruned.runs):
         assert sorted(read_files(run.stage1.path).values()) == sorted(read_files(trained.runs[k].stage1.path).values())
         stages = [run.stage1, *(RunFolder(run.path / AUTO.name / name) for name in ("pruned", "random"))]
@@ -137,7 +138,9 @@ def test_stage_1_stays_and_both_trainings_have_its_start_and_its_rounds(trained,
         assert len({(lines[0]["val_loss"], lines[-1]["round"]) for lines in curves}) == 1
         whole, kept, drawn = (set(read_partition(stage)[k]) for stage in stages)
         assert whole - kept == set(pd.read_csv(run.path / AUTO.name / "removed.csv").id)
-        assert len(drawn) == len(kept) and drawn <= whole and (drawn != kept or kept == whole)
+        assert drawn < whole  # also where nothing harms: the control must not know whose data are bad
+        sizes.append((len(kept), len(drawn)))
+    assert len(set(np.sum(sizes, axis=0))) == 1
     assert write_report(run.path).is_file() and runs.main([run.path.parent]) == 0
 
 

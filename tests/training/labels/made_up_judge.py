@@ -46,6 +46,7 @@ def use_made_up_judge(monkeypatch, signal=1.0):
         return torch.tensor(np.array([make_features(*pair, signal) for pair in numbers]), dtype=torch.float32)
 
     monkeypatch.setattr(pretrained_judge, "compute_features", compute_features)
+    monkeypatch.setattr("decentralized.peers.pruning.team_judge.compute_features", compute_features)
     monkeypatch.setattr("decentralized.training.scoring.stage1.open_network", lambda name, images: None)
     monkeypatch.setattr(known_judges, "digest_network", lambda name: f"{signal}abcdef")
 

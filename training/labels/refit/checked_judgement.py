@@ -129,7 +129,7 @@ def solve_without_checked_scenes(run: CheckedRun) -> tuple[CheckedRun, Tensor, T
         group_n = torch.zeros_like(data.targets_n)
         group_n[torch.cat([job.train_ids, job.val_ids])] = torch.from_numpy(scenes.group_m[: n + v])
         run = dataclasses.replace(run, job=dataclasses.replace(job, dataset=dataclasses.replace(data, group_n=group_n)))
-    return run, *model_outputs.solve_leaving_out(job, trust_m=is_fitted_m)
+    return run, *model_outputs.solve_leaving_out(job, trust_m=is_fitted_m, other_sums_S=run.other_sums_S)
 
 
 def judge_by_refit(
