@@ -88,10 +88,10 @@ def scale_sums(sums: Sums, mean_F: Tensor, factor_F: Tensor) -> Sums:
 def estimate_recognition(others: Sums) -> OtherOwners:
     """Return how well the judge knows each class at the other owners, without a further message.
 
-    If a regression explains the share R of a class with frequency p, held-out images of that class get an output of
-    p + (1 - p) R on average. That stands for the recognized share, which is usually higher."""
+    The others' regression tells how its held-out output for a class correlates with that label. A classifier with this
+    correlation r recognizes the share p + (1 - p) r of a class whose frequency is p."""
     _, of_labels = standardize_sums(others, 1)
     explained_C = (1 - solve_ridge(others, 1).error_C / of_labels.variance_C).nan_to_num(neginf=0).clamp(0, 1)
     samples_C = others.products_GC[-1].round(decimals=6).clamp(min=0)
-    recognized_C = samples_C * (of_labels.mean_C + (1 - of_labels.mean_C) * explained_C)
+    recognized_C = samples_C * (of_labels.mean_C + (1 - of_labels.mean_C) * explained_C.sqrt())
     return OtherOwners(samples_C.numpy(), recognized_C.numpy())

@@ -290,7 +290,9 @@ def describe_weakness(record: SampleRecord) -> str:
 
 def list_caveats(record: SampleRecord) -> list[str]:
     """List what limits a check, for every command that uses it."""
-    lines = [describe_spared(record.run.job), describe_refuted(record), describe_strays(record)]
+    is_by_team = record.judge is not None and record.run.others is not None  # the others know the classes missing here
+    lines = [] if is_by_team else [describe_spared(record.run.job), describe_refuted(record)]
+    lines.append(describe_strays(record))
     if record.judgement.is_weighted:
         lines.append("the checked samples have other class shares than the training, so the check has weighted them")
     if record.are_checks_picked:

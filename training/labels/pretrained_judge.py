@@ -27,7 +27,13 @@ from decentralized.data.core.batches import FeatureSamples
 from decentralized.training.core.frozen_features import CONSTANT
 from decentralized.training.core.judge_features import compute_features
 from decentralized.training.labels.checked_run import CheckedRun
-from decentralized.training.labels.label_check import check_task, judge_labels, list_samples, measure_margins
+from decentralized.training.labels.label_check import (
+    check_task,
+    judge_labels,
+    judge_together,
+    list_samples,
+    measure_margins,
+)
 from decentralized.training.labels.label_noise import Judgement
 from decentralized.training.labels.model_outputs import solve_leaving_out
 from decentralized.training.labels.refit.checked_judgement import (
@@ -80,6 +86,8 @@ def check_with_features(run: CheckedRun, name: str, features_mF: Tensor) -> Samp
             margin_m=measure_margins(logits_mC.numpy(), unjudged.labels_m),
             wrong_counts=refitted.wrong_counts,
         )
+        if run.others is not None:
+            record = replace(record, judgement=judge_spared_labels(judge, record.judgement))
         is_seeing = beats_chance(unjudged, logits_mC, unjudged.part_m == VAL)
     else:
         record = judge_labels(judge)
@@ -132,6 +140,20 @@ def revise_verdicts(refitted: Refitted, record: SampleRecord) -> Judgement:
     return replace(
         judgement, suspicion_m=odds_m, is_wrong_m=is_wrong_m, suggested_m=suggested_m, expected_m=expit(odds_m)
     )
+
+
+def judge_spared_labels(judge: CheckedRun, judgement: Judgement) -> Judgement:
+    """Return an owner's verdicts with those of the check without checked samples for the classes that these lack.
+
+    In a team, such a class is usually rare at this owner, and known from the others. Its labels are often wrong."""
+    places_k = np.flatnonzero(judgement.rule_m == Rule.SPARED)
+    if not len(places_k):
+        return judgement
+    unchecked = judge_together(judge, has_test=False, may_refit=False).judgement
+    columns = {name: values_m.copy() for name, values_m in vars(judgement).items() if isinstance(values_m, np.ndarray)}
+    for name, values_m in columns.items():
+        values_m[places_k] = getattr(unchecked, name)[places_k]
+    return replace(judgement, **columns)  # type: ignore[arg-type]
 
 
 def find_shift(odds_k: np.ndarray, least_rate: float) -> float:

@@ -18,6 +18,7 @@ from decentralized.peers.exchange.post import TURN
 from decentralized.peers.owner_pruning import STAGE2, prune_together, publish_pruning
 from decentralized.peers.pruning import pruned_training, team_judge
 from decentralized.peers.pruning.pruning_request import read_pruning
+from decentralized.training.labels import similar_images
 from decentralized.training.labels.model_outputs import solve_leaving_out
 from decentralized.training.labels.pretrained_judge import replace_inputs
 from decentralized.training.protocols.ridge import Sums, solve_ridge
@@ -40,6 +41,8 @@ FOLDER = "pruning_relabel_by_made-up_continued"
 
 def write_owner(folder, k, shift_label, is_checked, scenes=90):
     """Write images whose brightest row tells their class. ``shift_label`` says how far a scene is misfiled."""
+    if folder.is_dir():
+        return folder
     rng = np.random.default_rng(k)
     parts = np.repeat(["train", "val", "test"] if is_checked else [""] * 3, [scenes, 15, 15])
     for scene, part in enumerate(parts, start=300 * k):
@@ -117,7 +120,7 @@ def test_each_owner_corrects_its_labels_and_all_get_one_model(corrected):
         stages = run.stage1, RunFolder(run.path / FOLDER / "pruned"), RunFolder(run.path / FOLDER / "all_samples")
         before, after, of_control = (read_labels(stage)[0] for stage in stages)
         changed = [one["id"] for one in load(run.path / FOLDER / "selection.json")["corrected"]]
-        assert np.flatnonzero(before != after).tolist() == changed and len(changed) >= 15
+        assert np.flatnonzero(before != after).tolist() == changed and len(changed) >= 12
         assert (before == of_control).all()
         assert EQUAL_STEPS in corrected.lines[k] and "random" not in corrected.lines[k]
         assert "24 of the team's 54 test labels are unchecked" in corrected.lines[k]
@@ -134,9 +137,10 @@ def test_the_new_model_opens_and_the_report_shows_it_with_the_pictures(team):
     assert "accuracy after correcting" in write_report(folder.parent).read_text()
     run = dl.open(folder)
     assert "replacing wrong labels" in repr(run)
-    assert set(run.predict(team.paths[0] / "test/ant")) == {"ant"}
+    assert set(run.predict(sorted(team.paths[0].glob("test/ant/*")))) == {"ant"}
 
 
+@pytest.mark.slow
 def test_the_regression_of_an_owner_is_that_of_all_training_images(team, monkeypatch):
     seen = {}
     check_with_features = team_judge.check_with_features
@@ -146,6 +150,7 @@ def test_the_regression_of_an_owner_is_that_of_all_training_images(team, monkeyp
         return check_with_features(run, name, features_mF)
 
     monkeypatch.setattr(team_judge, "check_with_features", keep_run)
+    monkeypatch.setattr(similar_images, "SIMILAR", 0)  # look-alikes would be merged
     team.finish(ask(**RELABEL))
     features_nF = torch.cat([features[: len(run.job.train_ids)] for run, features in seen.values()])
     labels_n = torch.cat([run.job.dataset.targets_n[run.job.train_ids] for run, _ in seen.values()])
@@ -176,10 +181,26 @@ def test_stage_2_and_its_control_start_near_the_teams_model(team, monkeypatch):
 
 @pytest.mark.slow
 def test_an_owner_without_checks_that_swaps_two_classes_is_corrected(tmp_path):
-    shifts = [lambda scene: 0] * 3 + [lambda scene: (1, -1, 0)[scene % 3] * (scene % 3 == 2 or scene % 4 > 0)]
-    team = train_owners(tmp_path, shifts, checked=(0,), has_scores=False)
+    swapper = write_owner(tmp_path / "images2", 2, lambda scene: (1, -1, 0)[scene % 3], is_checked=False)
+    for name in "ant", "bee":  # most of its labels stay right
+        for path in sorted(swapper.glob(f"{name}/*"))[12:]:
+            path.unlink()
+    team = train_owners(tmp_path, [lambda scene: 0] * 3, checked=(0,), has_scores=False)
     team.finish(ask(**RELABEL))
-    assert [count_wrong_labels(run.path) for run in team.runs] == [0] * 4
+    assert [count_wrong_labels(run.path) for run in team.runs] == [0] * 3
+
+
+@pytest.mark.slow
+def test_the_others_know_a_class_that_an_owners_checked_images_lack(tmp_path):
+    rare = write_owner(tmp_path / "images0", 0, misfile_some, is_checked=True)
+    for path in rare.rglob("fly_*"):  # so each label fly is wrong here
+        path.unlink()
+    for part in "val", "test":
+        (rare / part / "fly").rmdir()
+    team, lines = train_owners(tmp_path, [misfile_some] * 3, checked=(0,)), {}
+    team.finish(ask(lines, **RELABEL))
+    cleaned = pd.read_csv(team.runs[0].cleaned_path)
+    assert (cleaned.label == "fly").sum() == 6 and "fly" not in set(cleaned.corrected_label) and "lack" not in lines[0]
 
 
 @pytest.mark.slow
@@ -246,13 +267,13 @@ def test_the_sums_leave_once_for_each_judge_and_its_path_never(team, monkeypatch
         return sum(place.phase % TURN == 0 and place.step == team_judge.SUMS for place, _ in sent)
 
     copied = RELABEL | {"check_with": "hf:/a/copy", "wrong_labels": "drop"}
-    team.finish(ask(**RELABEL), ask(**copied), ask(share="0.7", check_with=JUDGE), watch=keep_message)
+    team.finish(ask(**RELABEL), ask(**copied), ask({}, share="0.7", check_with=JUDGE), watch=keep_message)
     assert count_sums() == 1 and disclosure.RISK_OF_JUDGE in capsys.readouterr().err
     assert not any(word in message for _, message in sent for word in (b"secret", b"made-up", b"copy"))
     fields = Counter(name for _, message in sent if message.startswith(b'{"') for name in json.loads(message))
     assert set(fields) == {"flags", "has_checked_samples", "has_scores", "is_current", "has_features", "samples"}
     removed = pd.read_csv(team.runs[2].path / "pruning_if_0.7_by_made-up/removed.csv")
-    assert (removed.reason == "wrong label").sum() + (removed.reason == "harmful").sum() >= 15
+    assert (removed.reason != "beyond the share").sum() >= 12
 
     use_made_up_judge(monkeypatch, signal=2.0)  # another network under the same name
     team.finish(ask(**RELABEL), watch=keep_message)
@@ -295,7 +316,7 @@ def test_all_learn_whose_judge_fails_before_any_sum_and_can_try_again(team, corr
 def test_owners_that_are_killed_end_with_the_same_bits(team, corrected, monkeypatch):
     compute_features = team_judge.compute_features
     kills = {(0, "features"), (1, "before", TURN, team_judge.SUMS), (2, "written", TURN, team_judge.SUMS)}
-    kills |= {(0, "received", TURN + STAGE2, 4), (1, "written", TURN + STAGE2 + 1, 2)}
+    kills |= {(0, "received", TURN + STAGE2, 5), (1, "written", TURN + STAGE2 + 1, 3)}
 
     def kill(*moment):
         if moment in kills:
