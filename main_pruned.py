@@ -26,15 +26,15 @@ else:
 from typing import Any
 
 from decentralized.former_names import forward_names
-from decentralized.pruning.correcting import clean_labels
-from decentralized.pruning.inspections import check_command, inspect_stage1
-from decentralized.pruning.kept_samples import select_kept_samples
-from decentralized.pruning.publishing import publish_run
-from decentralized.pruning.ratio_choice import choose_ratio
+from decentralized.pruning.choosing.kept_samples import select_kept_samples
+from decentralized.pruning.choosing.ratio_choice import choose_ratio
+from decentralized.pruning.jobs.correcting import clean_labels
+from decentralized.pruning.jobs.inspections import check_command, inspect_stage1
+from decentralized.pruning.jobs.publishing import publish_run
+from decentralized.pruning.jobs.scoring_only import print_stage1
+from decentralized.pruning.jobs.seed_loop import run_seeds
+from decentralized.pruning.jobs.small_share import prune_to_small_share
 from decentralized.pruning.retraining import train_and_compare
-from decentralized.pruning.scoring_only import print_stage1
-from decentralized.pruning.seed_loop import run_seeds
-from decentralized.pruning.small_share import prune_to_small_share
 from decentralized.pruning.stage2.stage2_record import Origin, Stage2
 from decentralized.training.grid import has_several_values
 from decentralized.training.scoring.audit import print_flipped_labels
@@ -76,7 +76,7 @@ def run(config: PruningConfig, has_small_share: bool = False) -> dict[str, Any]:
         # 2. Score each training sample (utils/influence.py). The scores are also stored.
         scores_n = load_pruning_scores(stage1, method) if method != "noprune" and share != 1 else None
 
-        # 3. Remove harmful samples, then wrong labels, then redundant samples (pruning/kept_samples.py).
+        # 3. Remove harmful samples, then wrong labels, then redundant samples (pruning/choosing/kept_samples.py).
         kept_ids = select_kept_samples(stage1, method, share, scores_n)
 
         # 4. Stage 2 trains on the kept samples: anew, or with --stage2_from stage1 briefly from that model.

@@ -25,11 +25,11 @@ from pathlib import Path
 
 from decentralized.flag_check import read_label_flags
 from decentralized.former_names import forward_names
-from decentralized.pruning.cleaned_run import count_suspects
-from decentralized.pruning.correcting import publish_check
-from decentralized.pruning.judge_advice import advise_judge_network
-from decentralized.pruning.publishing import publish_report
-from decentralized.pruning.removal_reasons import publish_checked_data
+from decentralized.pruning.jobs.cleaned_run import count_suspects
+from decentralized.pruning.jobs.correcting import publish_check
+from decentralized.pruning.jobs.publishing import publish_report
+from decentralized.pruning.outputs.judge_advice import advise_judge_network
+from decentralized.pruning.outputs.removal_reasons import publish_checked_data
 from decentralized.training.labels.record_store import load_record
 from decentralized.training.labels.refit.checked_judgement import can_refit
 from decentralized.training.scoring.stage1 import open_finished_run

@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from typing import Any, NamedTuple
 
 from decentralized.former_names import forward_names
-from decentralized.pruning.removal_reasons import remember_changes
+from decentralized.pruning.outputs.removal_reasons import remember_changes
 from decentralized.pruning.stage2.continuation import suggest_continuing
 from decentralized.pruning.stage2.placed_plan import Plans, TrainingPlan, resolve_plan, resolve_plans
 from decentralized.pruning.stage2.stage2_record import Stage2

@@ -28,8 +28,8 @@ from decentralized.benchmarks.cifar_arrays import CHECKED, register_images
 from decentralized.benchmarks.harness import OwnOptions, Report, benchmark, option
 from decentralized.benchmarks.stored_results import load_result
 from decentralized.benchmarks.tables import Table
-from decentralized.pruning.cleaned_run import retrain_cleaned
-from decentralized.pruning.prune import prune
+from decentralized.pruning.jobs.cleaned_run import retrain_cleaned
+from decentralized.pruning.jobs.prune import prune
 from decentralized.pruning.retraining import train_again
 from decentralized.pruning.stage2.stage2_record import NewLabels, Origin, Stage2
 from decentralized.training.core.frozen_features import BATCH

@@ -33,12 +33,11 @@ class Training(NamedTuple):
 
 
 class Accuracies(NamedTuple):
-    """Hold the accuracies of the averaged model, its processor seconds, and the worst worker's test accuracy."""
+    """Hold the accuracies of the averaged model, and the processor seconds of its training."""
 
     validation: float
     test: float
     seconds: float
-    worst_worker: float
 
 
 def load_training(cifar: str, results: Path, training: Training) -> Accuracies:
@@ -57,9 +56,10 @@ def train_once(cifar: str, results: Path, name: str, training: Training) -> Accu
         start = time.process_time()
         _, [run_dir] = train_seeds(config)
         seconds = time.process_time() - start
-    validation, summary = read_metrics(run_dir)[-1]["consensus_val_accuracy"], read_result(run_dir)
+    validation = read_metrics(run_dir)[-1]["consensus_val_accuracy"]
+    test = read_result(run_dir)["test_accuracy"]
     shutil.rmtree(results / name)
-    return Accuracies(validation, summary["test_accuracy"], seconds, min(summary["worker_test_accuracy"]))
+    return Accuracies(validation, test, seconds)
 
 
 def offer_images(cifar: str, results: Path, training: Training) -> list[str]:

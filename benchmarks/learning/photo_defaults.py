@@ -105,11 +105,11 @@ def compare_formats(train: Train) -> Report:
 
 def compare_remedies(train: Train) -> Report:
     """Yield the test accuracies of cnn_quick with its own defaults."""
-    yield Table(["flags", "averaged model", "by seed", "worst worker"])
+    yield Table(["flags", "mean", "by seed"])
     for flags in REMEDIES:
         runs = repeat(train, Training(f"--model cnn_quick {flags}", SKEW_IMAGES), SKEW_SEEDS)
         by_seed = ", ".join(f"{100 * run.test:.1f}" for run in runs)
-        yield [flags, format_mean(run.test for run in runs), by_seed, format_mean(run.worst_worker for run in runs)]
+        yield [flags, format_mean(run.test for run in runs), by_seed]
 
 
 STUDIES = {"parts": compare_parts, "crops": compare_augmentations, "confirm": compare_formats, "skew": compare_remedies}

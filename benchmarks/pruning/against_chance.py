@@ -22,7 +22,7 @@ from decentralized.benchmarks.harness import POSITIVE, FurtherOptions, Report, b
 from decentralized.benchmarks.pruning.ccs import measure_margins, select_by_ccs
 from decentralized.benchmarks.scores.stages import open_stages, parse_temporary
 from decentralized.benchmarks.tables import Table
-from decentralized.pruning.kept_samples import select_kept_samples
+from decentralized.pruning.choosing.kept_samples import select_kept_samples
 from decentralized.pruning.rules.cover import rank_samples
 from decentralized.pruning.rules.request import select_best
 from decentralized.training.core.prepared_job import Job

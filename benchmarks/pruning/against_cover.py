@@ -22,7 +22,7 @@ from decentralized.benchmarks.harness import POSITIVE, FurtherOptions, Report, b
 from decentralized.benchmarks.pruning.against_chance import SHARE, retrain, train_and_test
 from decentralized.benchmarks.scores.stages import open_stages, parse_temporary
 from decentralized.benchmarks.tables import Table
-from decentralized.pruning.kept_samples import select_kept_samples
+from decentralized.pruning.choosing.kept_samples import select_kept_samples
 from decentralized.pruning.stage2.stage2_settings import configure_stage2
 from decentralized.training.scoring.stage1 import Stage1
 from decentralized.training.setup.build import build

@@ -15,7 +15,7 @@ import torch
 from decentralized.benchmarks.common import cell
 from decentralized.benchmarks.harness import FurtherOptions, Report, benchmark
 from decentralized.benchmarks.tables import Table
-from decentralized.pruning.prune import run_stage2
+from decentralized.pruning.jobs.prune import run_stage2
 from decentralized.pruning.stage2.placed_plan import resolve_plan
 from decentralized.pruning.stage2.stage2_record import Origin, Stage2
 from decentralized.pruning.stage2.stage2_run import train_by_plan

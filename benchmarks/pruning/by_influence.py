@@ -33,9 +33,9 @@ from decentralized.benchmarks.pruning.checked_rivals import (
 )
 from decentralized.benchmarks.pruning.cleanlab_filter import filter_samples
 from decentralized.benchmarks.tables import Table
-from decentralized.pruning.kept_samples import select_kept_samples
+from decentralized.pruning.choosing.kept_samples import select_kept_samples
+from decentralized.pruning.jobs.refitted_models import refit_model
 from decentralized.pruning.legacy import choose_former_default
-from decentralized.pruning.refitted_models import refit_model
 from decentralized.training.core.data_split import split_data
 from decentralized.training.scoring.stage1 import Stage1, open_stage1
 from decentralized.training.setup.build import build_on_split

@@ -16,7 +16,7 @@ from decentralized.benchmarks.pruning.against_chance import train_and_test
 from decentralized.data.checked.checked_data import list_given_parts
 from decentralized.data.checked.checked_reading import choose_table_options
 from decentralized.data.checked.user_table import read_user_table
-from decentralized.pruning.cleaned_run import retrain_cleaned
+from decentralized.pruning.jobs.cleaned_run import retrain_cleaned
 from decentralized.training.core.data_split import load_data
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.labels.label_check import check_labels

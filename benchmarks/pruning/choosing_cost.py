@@ -15,7 +15,7 @@ from decentralized.benchmarks.cifar_arrays import register_images
 from decentralized.benchmarks.cifar_folders import list_image_flags
 from decentralized.benchmarks.harness import POSITIVE, FurtherOptions, Report, benchmark, option
 from decentralized.benchmarks.tables import Table
-from decentralized.pruning.kept_samples import select_kept_samples
+from decentralized.pruning.choosing.kept_samples import select_kept_samples
 from decentralized.training.protocols import load_protocol
 from decentralized.training.scoring.stage1 import Stage1, open_stage1
 from decentralized.utils.config.pruning_flags import PruningConfig

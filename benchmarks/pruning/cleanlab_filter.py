@@ -19,8 +19,8 @@ from torch import Tensor
 from decentralized.benchmarks.harness import FurtherOptions, Report, benchmark
 from decentralized.benchmarks.pruning.people_labels import has_wrong_label
 from decentralized.benchmarks.tables import Table
-from decentralized.pruning.kept_samples import select_kept_samples
-from decentralized.pruning.prune import run_stage2
+from decentralized.pruning.choosing.kept_samples import select_kept_samples
+from decentralized.pruning.jobs.prune import run_stage2
 from decentralized.pruning.stage2.placed_plan import resolve_plan
 from decentralized.pruning.stage2.stage2_record import Origin, Stage2
 from decentralized.pruning.stage2.stage2_run import train_by_plan

@@ -30,7 +30,7 @@ from decentralized.benchmarks.harness import OwnOptions, Report, benchmark, opti
 from decentralized.benchmarks.image_subsets import link_subset, list_true_labels
 from decentralized.benchmarks.pruning.against_chance import train_and_test
 from decentralized.benchmarks.tables import Table
-from decentralized.pruning.kept_samples import select_kept_samples
+from decentralized.pruning.choosing.kept_samples import select_kept_samples
 from decentralized.pruning.rules.stored_harm import load_harm
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.labels.checked_run import prepare_check

@@ -21,7 +21,7 @@ from decentralized.benchmarks.cifar_folders import LABELS, list_image_flags
 from decentralized.benchmarks.harness import POSITIVE, FurtherOptions, Report, benchmark, option
 from decentralized.benchmarks.stored_results import load_result, time_command
 from decentralized.benchmarks.tables import Table
-from decentralized.pruning.refitted_models import open_stage2, refit_model
+from decentralized.pruning.jobs.refitted_models import open_stage2, refit_model
 from decentralized.training.core.data_split import load_data
 from decentralized.training.scoring.stage1 import FinishedRun, open_finished_run
 from decentralized.utils.config.parser import make_config

@@ -21,8 +21,8 @@ from decentralized.benchmarks.common import format_interval
 from decentralized.benchmarks.harness import FurtherOptions, Report, benchmark, option
 from decentralized.benchmarks.pruning.people_labels import link_images
 from decentralized.benchmarks.tables import Table
-from decentralized.pruning.kept_samples import select_kept_samples
-from decentralized.pruning.prune import run_stage2
+from decentralized.pruning.choosing.kept_samples import select_kept_samples
+from decentralized.pruning.jobs.prune import run_stage2
 from decentralized.pruning.stage2.stage_comparison import measure_difference
 from decentralized.training.labels.pruning_doubts import suspect_labels
 from decentralized.training.scoring.stage1 import Stage1, open_stage1

@@ -24,8 +24,8 @@ from decentralized.benchmarks.cifar_arrays import register_images
 from decentralized.benchmarks.harness import POSITIVE, OwnOptions, Report, benchmark, option
 from decentralized.benchmarks.stored_results import load_result
 from decentralized.benchmarks.tables import Table
-from decentralized.pruning.kept_samples import select_kept_samples
-from decentralized.pruning.prune import prune
+from decentralized.pruning.choosing.kept_samples import select_kept_samples
+from decentralized.pruning.jobs.prune import prune
 from decentralized.training.scoring.audit import measure_changes
 from decentralized.training.scoring.retrain import draw_groups
 from decentralized.training.scoring.stage1 import Stage1, open_stage1

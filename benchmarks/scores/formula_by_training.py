@@ -22,7 +22,7 @@ import numpy as np
 from decentralized.benchmarks.harness import OwnOptions, Report, benchmark, option
 from decentralized.benchmarks.stored_results import load_result
 from decentralized.benchmarks.tables import Table
-from decentralized.pruning.prune import prune
+from decentralized.pruning.jobs.prune import prune
 from decentralized.training.scoring import retrain
 from decentralized.training.scoring.stage1 import Stage1, open_stage1
 from decentralized.utils.config.parser import parse

@@ -30,8 +30,8 @@ from decentralized.benchmarks.scores.stages import COMMON, METHODS, open_stages,
 from decentralized.benchmarks.tables import Table
 from decentralized.data.core.arrays import Arrays
 from decentralized.data.corruption import corrupt
-from decentralized.pruning.prune import run_stage2, write_node_view
-from decentralized.pruning.ratio_choice import choose_ratio
+from decentralized.pruning.choosing.ratio_choice import choose_ratio
+from decentralized.pruning.jobs.prune import run_stage2, write_node_view
 from decentralized.training.scoring.audit import audit, find_flipped_labels
 from decentralized.training.scoring.stage1 import open_stage1
 from decentralized.utils.config.pruning_flags import PruningConfig

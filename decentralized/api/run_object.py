@@ -34,11 +34,11 @@ from decentralized.api.user_network import find_kept_network, restore_network
 from decentralized.data.columns.column_file import read_column_file
 from decentralized.data.columns.description import LABELS
 from decentralized.networks import find_head
-from decentralized.pruning.cleaned_run import retrain_cleaned
-from decentralized.pruning.prune import check_ratios, prune
-from decentralized.pruning.removal_reasons import publish_checked_data
-from decentralized.pruning.selections import announce_selections
-from decentralized.pruning.stage2_results import publish_stage2
+from decentralized.pruning.choosing.selections import announce_selections
+from decentralized.pruning.jobs.cleaned_run import retrain_cleaned
+from decentralized.pruning.jobs.prune import check_ratios, prune
+from decentralized.pruning.outputs.removal_reasons import publish_checked_data
+from decentralized.pruning.outputs.stage2_results import publish_stage2
 from decentralized.training.core.frozen_features import take_raw_features
 from decentralized.training.export import export_model
 from decentralized.training.labels.earlier_corrections import list_corrections, tabulate_for_review

@@ -85,7 +85,7 @@ def measured(way: str, summary: dict[str, Any]) -> float:
 
 def by_owner(stage1: Stage1) -> dict[str, Any]:
     """The influence of each owner's data on the validation loss, summed, and who has wrong labels."""
-    from decentralized.pruning.prune import write_node_view
+    from decentralized.pruning.jobs.prune import write_node_view
 
     return read_json(write_node_view(stage1, "cascade"))
 

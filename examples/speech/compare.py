@@ -21,7 +21,7 @@ sys.path.insert(0, str(ROOT))  # 'python examples/speech/compare.py' finds the r
 os.environ.setdefault("OMP_NUM_THREADS", "1")
 
 import main as train_command  # noqa: E402
-from decentralized.pruning.prune import write_node_view  # noqa: E402
+from decentralized.pruning.jobs.prune import write_node_view  # noqa: E402
 from decentralized.training.scoring.stage1 import open_stage1  # noqa: E402
 from decentralized.utils.config.parser import parse  # noqa: E402
 from decentralized.utils.config.pruning_flags import PruningConfig  # noqa: E402

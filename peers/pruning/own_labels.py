@@ -9,7 +9,7 @@ from pathlib import Path
 import numpy as np
 
 from decentralized.peers.pruning.own_choice import Correction, Removal, Selection
-from decentralized.pruning.cleaned_run import select_samples, suggest_labels
+from decentralized.pruning.jobs.cleaned_run import select_samples, suggest_labels
 from decentralized.training.labels.earlier_corrections import tabulate_for_review
 from decentralized.training.labels.label_results import write_results
 from decentralized.training.labels.returned.given_back import write_user_files

@@ -159,7 +159,7 @@ def conclude_verdict(verdict: Verdict, pruning: Pruning) -> list[str]:
     if verdict.over_stage1 is None:
         return [f"no verdict: that needs {FEWEST_TO_COMPARE} test samples in the team"]
     leads = {"random": verdict.over_random, "all samples": verdict.over_stage1, EQUAL_STEPS: verdict.over_equal_steps}
-    over_random, over_stage1, over_equal_steps = (lead and astuple(lead.accuracy) for lead in leads.values())
+    over_random, over_stage1, over_equal_steps = (astuple(lead.accuracy) if lead else None for lead in leads.values())
     scope = "over all owners' test samples"
     accuracies = describe_differences(pruning.method, ACCURACY, over_stage1, over_random, scope, over_equal_steps)
     losses = ", ".join(f"{lead.loss} against {name}" for name, lead in leads.items() if lead)

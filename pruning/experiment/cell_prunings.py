@@ -13,19 +13,19 @@ import numpy as np
 import torch
 
 from decentralized.data.checked.checked_reading import OF_USERS
-from decentralized.pruning.kept_samples import describe_unsound, list_unsound, select_stage2
-from decentralized.pruning.prune import check_ratios
+from decentralized.pruning.choosing.kept_samples import describe_unsound, list_unsound, select_stage2
+from decentralized.pruning.choosing.selections import is_top_by_default, label_selection
+from decentralized.pruning.jobs.prune import check_ratios
+from decentralized.pruning.outputs.score_table import write_score_table
+from decentralized.pruning.outputs.stage2_results import publish_stage2
 from decentralized.pruning.retraining import Controls, train_and_compare, train_control
 from decentralized.pruning.rules.ties import describe_ties
-from decentralized.pruning.score_table import write_score_table
-from decentralized.pruning.selections import is_top_by_default, label_selection
 from decentralized.pruning.stage2.folders import label_judge, label_share, label_start
 from decentralized.pruning.stage2.placed_plan import derive_full_control, resolve_plan
 from decentralized.pruning.stage2.stage2_course import LENGTH
 from decentralized.pruning.stage2.stage2_record import Stage2, is_distilled, name_judge
 from decentralized.pruning.stage2.stage2_run import Trained, train_by_plan
 from decentralized.pruning.stage2.stage_comparison import describe_training_change, measure_difference
-from decentralized.pruning.stage2_results import publish_stage2
 from decentralized.training.core.data_split import load_data
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.labels.checked_run import prepare_check

@@ -15,7 +15,7 @@ from typing import Any
 
 from decentralized.pruning.experiment.cell_prunings import Prunings
 from decentralized.pruning.experiment.reused_runs import reuse_runs
-from decentralized.pruning.score_table import join_score_tables
+from decentralized.pruning.outputs.score_table import join_score_tables
 from decentralized.training import grid
 from decentralized.training.grid_plan import name_grid, plan_cells
 from decentralized.training.storage.resolve import find_pruning_folder, resolve_command

@@ -14,8 +14,8 @@ import pandas as pd
 import torch
 from torch import Tensor
 
+from decentralized.pruning.choosing.selections import load_rule
 from decentralized.pruning.rules.request import Request
-from decentralized.pruning.selections import load_rule
 from decentralized.training.core.prepared_job import Job
 from decentralized.utils.digest import digest_json, digest_tensors
 from decentralized.utils.errors import UsageError

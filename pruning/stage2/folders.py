@@ -13,8 +13,8 @@ import dataclasses
 from pathlib import Path
 from typing import Any
 
+from decentralized.pruning.choosing.selections import choose_selection
 from decentralized.pruning.legacy import restate_as_format_1
-from decentralized.pruning.selections import choose_selection
 from decentralized.pruning.stage2.stage2_record import (
     WITHOUT_SHARE,
     Origin,
@@ -37,7 +37,7 @@ from decentralized.utils.registry import AUTO, Share, get_selection_entry
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_files import read_json, write_json
 
-SMALL_SHARE = 0.2  # of pruning/small_share.py
+SMALL_SHARE = 0.2  # of pruning/jobs/small_share.py
 OF_CODE = ("code", "rule")  # the digests of the user's method and selection that last chose the samples of a pruning
 
 # ---- names ----------------------------------------------------------------------------------------------------------

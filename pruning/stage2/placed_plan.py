@@ -10,7 +10,7 @@ from typing import Any, NamedTuple
 
 from torch import Tensor
 
-from decentralized.pruning.kept_samples import select_kept_samples
+from decentralized.pruning.choosing.kept_samples import select_kept_samples
 from decentralized.pruning.legacy import recall_outdated_pruning
 from decentralized.pruning.stage2 import folders, legacy
 from decentralized.pruning.stage2.continuation import describe_start
@@ -64,7 +64,7 @@ def resolve_plans(stage1: FinishedRun, data: Stage2) -> Plans:
     random, all_samples = plan_controls(read_basis(stage1), plan, partial(draw_share, stage1), may_repeat)
     return Plans(
         plan,
-        random and place_random_control(stage1, random),
+        place_random_control(stage1, random) if random else None,
         place_full_control(stage1, all_samples) if all_samples and not plan.is_needless else None,
     )
 
@@ -132,7 +132,7 @@ def weigh_control(stage1: FinishedRun, plan: Training, former: str) -> str:
 def derive_full_control(stage1: FinishedRun, plan: Training) -> TrainingPlan | None:
     """Return the plan with all samples; None where stage 1 is that training."""
     control = plan_full_control(read_basis(stage1), plan)
-    return control and place_full_control(stage1, control)
+    return place_full_control(stage1, control) if control else None
 
 
 def place_full_control(stage1: FinishedRun, control: Training) -> TrainingPlan:

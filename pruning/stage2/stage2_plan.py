@@ -81,7 +81,7 @@ def plan_controls(
         return ControlPlans()
     drawn = draw_random_data(job, data, draw_share) if basis.has_controls else None
     all_samples = None if data.origin.method == "noprune" else plan_full_control(basis, stage2)
-    return ControlPlans(drawn and replace(stage2, data=drawn), all_samples)
+    return ControlPlans(replace(stage2, data=drawn) if drawn else None, all_samples)
 
 
 def plan_full_control(basis: Basis, stage2: Training) -> Training | None:

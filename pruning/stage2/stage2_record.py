@@ -11,7 +11,7 @@ from typing import Any, NamedTuple
 
 from torch import Tensor
 
-from decentralized.pruning.selections import label_selection
+from decentralized.pruning.choosing.selections import label_selection
 from decentralized.pruning.stage2.continuation import describe_start
 from decentralized.pruning.stage2.distillation import list_soft_labels
 from decentralized.training.core.new_labels import format_new_labels

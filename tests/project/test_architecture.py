@@ -29,7 +29,7 @@ FOLDERS = """
     training/measuring training/remote training training/scoring
     visualization/drawing visualization/reading visualization/plots visualization/report visualization
     training/labels training/labels/refit training/labels/returned
-    pruning/rules pruning/stage2 pruning pruning/experiment
+    pruning/rules pruning/stage2 pruning/choosing pruning/outputs pruning pruning/jobs pruning/experiment pruning/former
     valuation homogeneous/report homogeneous ledger/signing ledger/checking ledger/payment ledger
     federated federated/app
     peers/links peers/exchange peers/agreement peers/learning peers/private peers/pruning peers
@@ -49,8 +49,8 @@ APPLICATIONS = ("valuation", "homogeneous", "ledger", "federated", "peers")  # t
 LAYER_OF_FILE = {  # files that lie where readers look for them, and count as part of another folder
     "main.py": "decentralized", "main_pruned.py": "decentralized", "utils/args.py": "utils/config",
     "utils/influence.py": "attribution", "visualization/plot_utils.py": "visualization/plots",
-    "pruning/selections.py": "training/scoring",  # the released Stage1.selection asks it
-    "pruning/kept_samples.py": "pruning/stage2",
+    "pruning/choosing/selections.py": "training/scoring",  # the released Stage1.selection asks it
+    "pruning/choosing/kept_samples.py": "pruning/stage2",
     "pruning/legacy.py": "training/scoring",
 }  # fmt: skip
 # Of these names the folder says which file is meant.
@@ -166,9 +166,7 @@ def test_folders_say_what_belongs_there():
     assert all(ast.get_docstring(tree_of(ROOT / folder / "__init__.py")) for folder in set(FOLDERS) - {"federated/app"})
 
 
-@pytest.mark.parametrize(
-    "folder", ["training/labels", "pruning", "pruning/rules", "pruning/stage2", "pruning/experiment"]
-)
+@pytest.mark.parametrize("folder", ["training/labels", *(name for name in FOLDERS if name.startswith("pruning"))])
 def test_the_map_of_a_folder_names_its_files(folder):
     named = re.findall(r"(?<![\w/])\w+\.py", ast.get_docstring(tree_of(ROOT / folder / "__init__.py")))
     if folder == "pruning/rules":  # the registry is the map of the selections
@@ -226,7 +224,7 @@ def test_no_cycles():
 
 
 @pytest.mark.parametrize(
-    "module", ["main", "main_pruned", "check_labels", "pruning.scoring_only", "pruning.publishing"]
+    "module", ["main", "main_pruned", "check_labels", "pruning.jobs.scoring_only", "pruning.jobs.publishing"]
 )
 def test_the_scripts_import_only_drawing_and_grids_late(module):
     path = ROOT / MODULES[module]

@@ -8,7 +8,7 @@ import safetensors.torch
 import torch
 
 from decentralized import main, main_pruned
-from decentralized.pruning.prune import run_stage2
+from decentralized.pruning.jobs.prune import run_stage2
 from decentralized.training.measuring.observers import Observer
 from decentralized.training.scoring.stage1 import open_stage1
 from decentralized.training.setup.build import build

@@ -10,7 +10,7 @@ from torch import nn
 
 import decentralized as dl
 from decentralized import main, main_pruned
-from decentralized.pruning.kept_samples import select_kept_samples
+from decentralized.pruning.choosing.kept_samples import select_kept_samples
 from decentralized.pruning.rules.triage import gather_evidence
 from decentralized.training.scoring.stage1 import open_stage1
 from decentralized.utils.config.parser import parse
@@ -158,7 +158,7 @@ def test_seeds_of_which_only_some_lose_samples_have_one_comparison(tmp_path, mon
     def keep_sound(stage1, *_):
         return stage1.job.train_ids[20 * stage1.config.seed :]
 
-    monkeypatch.setattr("decentralized.pruning.kept_samples.keep_sound", keep_sound)
+    monkeypatch.setattr("decentralized.pruning.choosing.kept_samples.keep_sound", keep_sound)
     folder = prune(tmp_path, *AUTO, "--seeds", "2", "--plots")
     assert load(folder / "comparison_if_auto.json")["runs"]["stage2"] == ["seed-0/stage1", "seed-1/stage2_if_auto"]
     unpruned, pruned, control = find_runs(folder)

@@ -7,7 +7,7 @@ import pandas as pd
 import pytest
 import torch
 
-from decentralized.pruning import kept_samples
+from decentralized.pruning.choosing import kept_samples
 from decentralized.pruning.rules import balanced_removal, cover
 from decentralized.training.protocols import load_protocol
 from decentralized.training.setup.build import build

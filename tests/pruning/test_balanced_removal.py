@@ -10,7 +10,7 @@ import torch
 import decentralized as dl
 from decentralized.attribution.dice import score_worker_pairs
 from decentralized.attribution.method import score_samples
-from decentralized.pruning.kept_samples import keep_share
+from decentralized.pruning.choosing.kept_samples import keep_share
 from decentralized.pruning.rules import balanced_removal
 from decentralized.pruning.rules.balanced_removal import Influences, order_group, remove_balanced, shorten_features
 from decentralized.training.labels.pruning_doubts import suspect_labels

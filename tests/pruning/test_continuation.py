@@ -13,8 +13,9 @@ from sklearn.datasets import load_digits
 import decentralized as dl
 from decentralized import main, main_pruned
 from decentralized.data.core.batches import Samples
+from decentralized.pruning.choosing import kept_samples
+from decentralized.pruning.choosing.kept_samples import select_kept_samples
 from decentralized.pruning.experiment.cell_prunings import Prunings
-from decentralized.pruning.kept_samples import select_kept_samples
 from decentralized.pruning.stage2 import continuation, stage2_course
 from decentralized.pruning.stage2.stage2_run import configure_stage2
 from decentralized.training.labels.checked_run import choose_judging_rounds
@@ -138,14 +139,14 @@ def test_the_start_of_another_network_is_refused(continued, tmp_path, capsys):
 
 
 def test_nothing_is_trained_if_nothing_goes(tmp_path, monkeypatch):
-    monkeypatch.setattr("decentralized.pruning.kept_samples.keep_sound", lambda stage1, *_: stage1.job.train_ids)
+    monkeypatch.setattr(kept_samples, "keep_sound", lambda stage1, *_: stage1.job.train_ids)
     assert not list(prune(tmp_path, *AUTO, *CONTINUE).glob("stage2*"))
 
 
 @pytest.mark.fast_cases(1)
 @pytest.mark.parametrize("flags, rules, stages", [(AUTO, 17, 1), (("--wrong_labels", "drop"), 17, 1), (AUTO, 16, 3)])
 def test_given_epochs_are_trained_once_if_nothing_goes(tmp_path, monkeypatch, capsys, flags, rules, stages):
-    monkeypatch.setattr("decentralized.pruning.kept_samples.keep_sound", lambda stage1, *_: stage1.job.train_ids)
+    monkeypatch.setattr(kept_samples, "keep_sound", lambda stage1, *_: stage1.job.train_ids)
     run = prune(tmp_path, *flags, *CONTINUE, "--stage2_epochs", "2", "--rules", rules)
     comparison = load(run / "comparison.json")
     assert comparison["saved"] == {"samples": [300, 300], "rounds": [6, 6]}
@@ -248,7 +249,7 @@ def test_a_seed_that_loses_nothing_stays_at_its_result(tmp_path, monkeypatch):
     def keep_sound(stage1, *_):
         return stage1.job.train_ids[50 * stage1.config.seed :]
 
-    monkeypatch.setattr("decentralized.pruning.kept_samples.keep_sound", keep_sound)
+    monkeypatch.setattr("decentralized.pruning.choosing.kept_samples.keep_sound", keep_sound)
     run = prune(tmp_path, *AUTO, *CONTINUE, "--epochs", "8", "--seeds", "2")
     comparison = load(run / "comparison.json")
     assert comparison["saved"]["rounds"] == [24, 6] and comparison["over_equal_steps"]

@@ -5,7 +5,7 @@ from types import SimpleNamespace
 import numpy as np
 import pytest
 
-from decentralized.pruning.kept_samples import keep_share
+from decentralized.pruning.choosing.kept_samples import keep_share
 from decentralized.pruning.rules import growth
 from decentralized.pruning.rules.cover import place_in_covers
 from decentralized.pruning.rules.growth import describe_pool

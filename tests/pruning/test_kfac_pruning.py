@@ -10,7 +10,7 @@ import torch
 
 from decentralized import main, main_pruned
 from decentralized.attribution import kfac
-from decentralized.pruning.kept_samples import select_kept_samples
+from decentralized.pruning.choosing.kept_samples import select_kept_samples
 from decentralized.pruning.rules import stored_harm
 from decentralized.training.labels.checked_run import prepare_check
 from decentralized.training.labels.label_check import check_labels

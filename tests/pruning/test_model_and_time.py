@@ -8,7 +8,7 @@ import pytest
 
 import decentralized as dl
 from decentralized import main, main_pruned
-from decentralized.pruning.training_plan import describe_plan
+from decentralized.pruning.outputs.training_plan import describe_plan
 from decentralized.training import export, predict
 from decentralized.utils.config.parser import parse
 from decentralized.utils.config.pruning_flags import PruningConfig

@@ -7,7 +7,7 @@ import pytest
 import torch
 
 from decentralized.benchmarks.pruning.ccs import measure_margins
-from decentralized.pruning.kept_samples import select_kept_samples
+from decentralized.pruning.choosing.kept_samples import select_kept_samples
 from decentralized.training.scoring.stage1 import open_stage1
 from decentralized.utils.config.parser import parse
 from decentralized.utils.config.pruning_flags import PruningConfig

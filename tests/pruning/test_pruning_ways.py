@@ -159,7 +159,8 @@ def judged(*changes: list[float]) -> np.ndarray:
     ],
 )  # fmt: skip
 def test_no_share_is_chosen_but_for_sure(chosen, monkeypatch, capsys, changes, share):
-    monkeypatch.setattr("decentralized.pruning.ratio_choice.measure_losses_by_fold", lambda *_: judged(*changes))
+    measure = "decentralized.pruning.choosing.ratio_choice.measure_losses_by_fold"
+    monkeypatch.setattr(measure, lambda *_: judged(*changes))
     for path in chosen.glob("comparison*.json"):
         path.unlink()  # of other choices
     folder = prune(chosen.parent, *CHOOSE, "--plots")
@@ -175,7 +176,7 @@ def test_no_share_is_chosen_but_for_sure(chosen, monkeypatch, capsys, changes, s
 
 @pytest.mark.slow
 def test_what_was_judged_is_not_judged_again(chosen, monkeypatch):
-    monkeypatch.setattr("decentralized.pruning.ratio_choice.train_replicas", None)
+    monkeypatch.setattr("decentralized.pruning.choosing.ratio_choice.train_replicas", None)
     prune(chosen.parent, *CHOOSE)
 
 
@@ -187,7 +188,7 @@ def test_seeds_may_choose_differently(tmp_path, monkeypatch, capsys):
         by_half = -2.0 if stage1.config.seed == 0 else 1.0
         return judged(np.ones(F), by_half + np.arange(F) / 100)
 
-    monkeypatch.setattr("decentralized.pruning.ratio_choice.measure_losses_by_fold", choice)
+    monkeypatch.setattr("decentralized.pruning.choosing.ratio_choice.measure_losses_by_fold", choice)
     folder = prune(tmp_path, *CHOOSE, "--seeds", "2", "--plots")
     record = command.load(folder / "comparison.json")
     assert record["ratios"] == [0.5, 1] and record["ratio"] == 0.75

@@ -5,7 +5,7 @@ import pytest
 import torch
 
 from decentralized import main_pruned
-from decentralized.pruning import kept_samples
+from decentralized.pruning.choosing import kept_samples
 from decentralized.training.core.data_split import split_data
 from decentralized.utils.args import Config
 from decentralized.utils.stored.folder_reader import RunFolder

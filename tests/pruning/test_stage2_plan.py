@@ -6,7 +6,7 @@ import pytest
 import torch
 
 from decentralized import main, main_pruned
-from decentralized.pruning.kept_samples import draw_as_many, select_stage2
+from decentralized.pruning.choosing.kept_samples import draw_as_many, select_stage2
 from decentralized.pruning.stage2.placed_plan import resolve_plans
 from decentralized.pruning.stage2.stage2_record import Origin, Stage2
 from decentralized.pruning.stage2.stage2_settings import resolve_course

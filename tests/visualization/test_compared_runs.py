@@ -5,7 +5,7 @@ from __future__ import annotations
 import numpy as np
 import pytest
 
-from decentralized.pruning.publishing import describe_loss_curves
+from decentralized.pruning.jobs.publishing import describe_loss_curves
 from decentralized.utils.stored.run_files import MetricsLog
 from decentralized.visualization.drawing.method_looks import style_method, style_methods
 from decentralized.visualization.drawing.style import METHODS

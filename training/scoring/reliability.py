@@ -30,7 +30,7 @@ from torch import Tensor
 from decentralized.attribution.if_variants import doubt_convergence, read_last_layer
 from decentralized.attribution.method import get_limits
 from decentralized.former_names import forward_names
-from decentralized.pruning.selections import announce_selections, choose_selection
+from decentralized.pruning.choosing.selections import announce_selections, choose_selection
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.core.validation_set import advise_more_validation
 from decentralized.training.measuring.guessing import is_guessing

@@ -24,7 +24,7 @@ from decentralized.attribution.if_variants import load_ekfac
 from decentralized.attribution.method import load_method
 from decentralized.data.display import as_plotted, describe_inputs
 from decentralized.former_names import forward_names
-from decentralized.pruning.selections import check_selection, choose_selection
+from decentralized.pruning.choosing.selections import check_selection, choose_selection
 from decentralized.training.core.data_split import load_data
 from decentralized.training.core.judge_features import open_network, read_full_images
 from decentralized.training.core.prepared_job import Job

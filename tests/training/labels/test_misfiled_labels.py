@@ -13,7 +13,7 @@ from sklearn.datasets import load_digits
 
 import decentralized as dl
 from decentralized import check_labels as command
-from decentralized.pruning.cleaned_run import select_samples
+from decentralized.pruning.jobs.cleaned_run import select_samples
 from decentralized.training.labels import model_outputs
 from decentralized.training.labels.equal_samples import settle_conflicts
 from decentralized.training.labels.label_check import check_labels

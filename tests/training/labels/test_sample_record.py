@@ -11,8 +11,8 @@ import pytest
 
 from decentralized import main_pruned
 from decentralized.attribution import harm
-from decentralized.pruning.removal_reasons import publish_pruned_data
-from decentralized.pruning.score_table import write_score_table
+from decentralized.pruning.outputs.removal_reasons import publish_pruned_data
+from decentralized.pruning.outputs.score_table import write_score_table
 from decentralized.training.labels import model_outputs, record_store
 from decentralized.training.labels.label_check import check_labels
 from decentralized.training.labels.misfiled_batches import Batch

@@ -8,7 +8,7 @@ import numpy as np
 import pytest
 import torch
 
-from decentralized.pruning.across_seeds import summarize_flipped_labels
+from decentralized.pruning.outputs.across_seeds import summarize_flipped_labels
 from decentralized.training.scoring.audit import sum_by_worker
 from decentralized.utils.statistics import measure_detection
 from decentralized.utils.stored.sentences import describe_flipped_labels

@@ -297,7 +297,7 @@ def test_a_path_that_is_not_utf8_can_be_printed(command, tmp_path, monkeypatch, 
     monkeypatch.chdir(tmp_path)
     monkeypatch.setattr("training.runner.train_seeds", lambda _: (done, []))
     monkeypatch.setattr("training.scoring.stage1.open_stage1", lambda *_: stage1)
-    monkeypatch.setattr("decentralized.pruning.inspections.inspect_stage1", lambda _: {})
+    monkeypatch.setattr("decentralized.pruning.jobs.inspections.inspect_stage1", lambda _: {})
     monkeypatch.setattr("training.scoring.audit.print_flipped_labels", lambda _: {})
     flags = ["--audit"] if command == "main_pruned" else []
     monkeypatch.setattr(sys, "argv", arguments(Path("caf\udce9"), *flags))

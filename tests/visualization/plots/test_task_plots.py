@@ -8,7 +8,7 @@ from matplotlib.image import imread
 
 from decentralized import main_pruned
 from decentralized.communication.topology import build_topology
-from decentralized.pruning.across_seeds import summarize_sweeps
+from decentralized.pruning.outputs.across_seeds import summarize_sweeps
 from decentralized.utils.registry import DATASETS
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_files import (

@@ -12,7 +12,7 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from decentralized.pruning.kept_samples import keep_share
+from decentralized.pruning.choosing.kept_samples import keep_share
 from decentralized.training.scoring import retrain
 from decentralized.training.scoring.retrain import StoredResults, train_replicas
 from decentralized.training.scoring.score_cache import compute_t_statistics, load_scores_by_fold, select_fold

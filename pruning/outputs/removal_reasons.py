@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any
 
 from decentralized.former_names import forward_names
-from decentralized.pruning.row_changes import (
+from decentralized.pruning.outputs.row_changes import (
     inherit_changes,
     list_changes,
     locate_changes,

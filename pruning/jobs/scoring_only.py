@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
-from decentralized.pruning.score_table import join_score_tables, write_score_table
+from decentralized.pruning.outputs.score_table import join_score_tables, write_score_table
 from decentralized.training.scoring.scoring_needs import plan_for_methods
 from decentralized.training.scoring.stage1 import open_stage1, run_stage1
 from decentralized.utils.config.conditions import check_given, check_options

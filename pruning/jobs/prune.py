@@ -14,18 +14,18 @@ import torch
 
 from decentralized.attribution.dice import score_centred_pairs, score_worker_pairs
 from decentralized.former_names import forward_names
-from decentralized.pruning.kept_samples import select_stage2
-from decentralized.pruning.ratio_choice import count_choosing_folds
-from decentralized.pruning.removal_reasons import remember_verdicts
+from decentralized.pruning.choosing.kept_samples import select_stage2
+from decentralized.pruning.choosing.ratio_choice import count_choosing_folds
+from decentralized.pruning.outputs.removal_reasons import remember_verdicts
+from decentralized.pruning.outputs.score_table import write_score_table
+from decentralized.pruning.outputs.stage2_results import publish_stage2
 from decentralized.pruning.retraining import train_again, train_and_compare, train_control
 from decentralized.pruning.rules.request import select_best
 from decentralized.pruning.rules.stored_harm import explain_missing_harm
-from decentralized.pruning.score_table import write_score_table
 from decentralized.pruning.stage2.placed_plan import derive_full_control, resolve_plan
 from decentralized.pruning.stage2.stage2_record import describe_check_failure, describe_selection
 from decentralized.pruning.stage2.stage2_run import Trained, train_by_plan
 from decentralized.pruning.stage2.stage_comparison import describe_judging, describe_training_change
-from decentralized.pruning.stage2_results import publish_stage2
 from decentralized.training.core.validation_set import advise_more_validation
 from decentralized.training.scoring.formulas import is_centred
 from decentralized.training.scoring.own_methods import describe_formula

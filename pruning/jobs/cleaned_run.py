@@ -18,7 +18,7 @@ import torch
 from torch import Tensor
 
 from decentralized.former_names import forward_names
-from decentralized.pruning.refitted_models import add_refits
+from decentralized.pruning.jobs.refitted_models import add_refits
 from decentralized.pruning.retraining import train_and_compare
 from decentralized.pruning.stage2.stage2_record import NewLabels, Origin, Stage2
 from decentralized.training.core.new_labels import read_new_labels

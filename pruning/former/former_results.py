@@ -13,7 +13,7 @@ from typing import NamedTuple
 import numpy as np
 import torch
 
-from decentralized.pruning.removal_reasons import add_last_removals, publish_record
+from decentralized.pruning.outputs.removal_reasons import add_last_removals, publish_record
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.labels import label_check, legacy, pruning_doubts
 from decentralized.training.labels.checked_run import CheckedRun

@@ -6,7 +6,7 @@ import dataclasses
 from collections.abc import Mapping
 from typing import Any
 
-from decentralized.pruning.kept_samples import select_stage2
+from decentralized.pruning.choosing.kept_samples import select_stage2
 from decentralized.pruning.retraining import train_and_compare
 from decentralized.pruning.stage2.folders import SMALL_SHARE
 from decentralized.training.scoring.stage1 import Stage1

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from decentralized.pruning import prune
+from decentralized.pruning.jobs import prune
 from decentralized.pruning.stage2.folders import check_stage2
 from decentralized.training.scoring import audit, edges, explain, reliability
 from decentralized.training.scoring.stage1 import FinishedRun, Stage1

@@ -7,14 +7,14 @@ from typing import Any
 
 from decentralized.data.checked.checked_reading import OF_USERS
 from decentralized.former_names import forward_names
-from decentralized.pruning.across_seeds import SUMMARIES, summarize_comparisons
-from decentralized.pruning.inspections import has_advice
-from decentralized.pruning.judge_advice import advise_judge_network
-from decentralized.pruning.prune import write_node_view
-from decentralized.pruning.removal_reasons import read_used_record
+from decentralized.pruning.jobs.inspections import has_advice
+from decentralized.pruning.jobs.prune import write_node_view
+from decentralized.pruning.outputs.across_seeds import SUMMARIES, summarize_comparisons
+from decentralized.pruning.outputs.judge_advice import advise_judge_network
+from decentralized.pruning.outputs.removal_reasons import read_used_record
+from decentralized.pruning.outputs.stage2_results import publish_stage2
 from decentralized.pruning.stage2.folders import comparison_name
 from decentralized.pruning.stage2.stage_comparison import locate_compared
-from decentralized.pruning.stage2_results import publish_stage2
 from decentralized.training.labels.sample_record import SampleRecord
 from decentralized.training.scoring.stage1 import FinishedRun, Stage1, sheet_of
 from decentralized.utils.process.shell_words import quote_word

@@ -15,12 +15,12 @@ from decentralized.attribution import harm
 from decentralized.attribution.harm import Harm
 from decentralized.attribution.method import load_method
 from decentralized.data.tasks.task import Task
-from decentralized.pruning.cleaned_run import suggest_labels
-from decentralized.pruning.inspections import has_advice
-from decentralized.pruning.kept_samples import describe_unsound
+from decentralized.pruning.choosing.kept_samples import describe_unsound
+from decentralized.pruning.choosing.selections import find_missing_need
+from decentralized.pruning.jobs.cleaned_run import suggest_labels
+from decentralized.pruning.jobs.inspections import has_advice
 from decentralized.pruning.retraining import train_control
 from decentralized.pruning.rules.stored_harm import examine_run
-from decentralized.pruning.selections import find_missing_need
 from decentralized.pruning.stage2 import placed_plan, stage2_course, stage2_plan
 from decentralized.pruning.stage2.legacy import is_control_reweighted
 from decentralized.pruning.stage2.stage2_record import Origin, Stage2, describe_cleaning
@@ -175,4 +175,4 @@ def draw_random_control(stage1: FinishedRun, stage2: Stage2) -> Stage2 | None:
 
 def derive_random_control(stage1: FinishedRun, plan: placed_plan.TrainingPlan) -> placed_plan.TrainingPlan | None:
     data = draw_random_control(stage1, plan.data) if stage1.config.control else None
-    return data and placed_plan.place_random_control(stage1, replace(plan, data=data))
+    return placed_plan.place_random_control(stage1, replace(plan, data=data)) if data else None

@@ -6,10 +6,10 @@ from collections.abc import Callable, Mapping
 from functools import partial
 from typing import Any
 
-from decentralized.pruning.publishing import summarize
-from decentralized.pruning.scoring_only import configure_command, join_scores, score_seed
-from decentralized.pruning.small_share import needs_small_share
-from decentralized.pruning.training_plan import describe_plan
+from decentralized.pruning.jobs.publishing import summarize
+from decentralized.pruning.jobs.scoring_only import configure_command, join_scores, score_seed
+from decentralized.pruning.jobs.small_share import needs_small_share
+from decentralized.pruning.outputs.training_plan import describe_plan
 from decentralized.training.runner import each_seed
 from decentralized.training.storage.resolve import find_pruning_folder, resolve_command
 from decentralized.training.storage.run_folder import describe_progress, lock_run_folder

@@ -5,9 +5,9 @@ from __future__ import annotations
 from typing import Any
 
 from decentralized.data.tables.table_files import one_line
-from decentralized.pruning.cleaned_run import count_suspects, retrain_cleaned
-from decentralized.pruning.publishing import publish_run
-from decentralized.pruning.removal_reasons import publish_checked_data
+from decentralized.pruning.jobs.cleaned_run import count_suspects, retrain_cleaned
+from decentralized.pruning.jobs.publishing import publish_run
+from decentralized.pruning.outputs.removal_reasons import publish_checked_data
 from decentralized.pruning.stage2.stage2_plan import can_stage1_stand_in
 from decentralized.pruning.stage2.stage2_record import Origin
 from decentralized.pruning.stage2.stage2_settings import read_basis

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
-from decentralized.pruning.removal_reasons import publish_checked_data, publish_pruned_data, remember_changes
-from decentralized.pruning.score_table import write_score_table
+from decentralized.pruning.outputs.removal_reasons import publish_checked_data, publish_pruned_data, remember_changes
+from decentralized.pruning.outputs.score_table import write_score_table
 from decentralized.training.labels.sample_record import SampleRecord
 from decentralized.training.scoring.stage1 import FinishedRun, Stage1
 
