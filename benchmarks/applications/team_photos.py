@@ -40,6 +40,7 @@ SMALLEST_SHARE = 0.1  # of the images, at each owner
 SWAPPED_SHARES = 0.1, 0.45  # of a class, at the owner who swaps it; with more, its labels would be the majority's
 TRAINING = "--model cnn_quick --threads 1 --no-plots --no-compare_alone".split()
 JUDGING = "--wrong_labels relabel --check_with hf:facebook/dinov2-small --stage2_from stage1".split()
+HEADINGS = ["owner", "labels", "wrong", "in the team", "alone", "accuracy alone", "MB to train", "MB to correct"]
 
 
 class Options(OwnOptions):
@@ -61,7 +62,7 @@ def main(options: Options) -> Report:
         write_folders(options, case, folder)
         team: Any = load_result(folder, "team", partial(measure_team, folder, options.seed))
         yield f"{case}: the team's accuracy goes from {team['before']:.1f} to {team['after']:.1f} %"
-        yield Table(["owner", "labels", "wrong", "in the team", "alone", "accuracy alone", "MB to train", "MB to correct"])
+        yield Table(HEADINGS)
         for owner in OWNERS:
             alone: Any = load_result(folder, owner, partial(measure_command, folder, owner, options.seed))
             own = team[owner]
@@ -129,7 +130,7 @@ def measure_team(folder: Path, seed: int) -> dict[str, Any]:
         run_peers(folder, [["key", owner, *(["--address", address] if owner == OWNERS[0] else [])] for owner in OWNERS])
         cards = [f"keys/{owner}.card" for owner in OWNERS]
         run_peers(folder, [["team", *cards, *TRAINING[:2], "--no_scores", "--seed", str(seed)]])
-    own = {owner: f"team.json --key keys/{owner}.key --run_name team-{owner}".split() + TRAINING[2:] for owner in OWNERS}
+    own = {name: f"team.json --key keys/{name}.key --run_name team-{name}".split() + TRAINING[2:] for name in OWNERS}
     run_peers(folder, [["train", *own[owner], "--no-personal", *list_data_flags(folder, owner)] for owner in OWNERS])
     run_peers(folder, [["prune", *own[owner], *JUDGING] for owner in OWNERS])
 
