@@ -7,7 +7,6 @@ import dataclasses
 import math
 import statistics
 from collections.abc import Callable, Iterator
-from functools import partial
 from pathlib import Path
 from typing import Any, TypeVar
 
@@ -108,22 +107,28 @@ def each_seed(config: C) -> Iterator[C]:
     if config.seeds == 1:
         yield config
         return
-    name, first = name_run(config), RunFolder(find_run_folder(config)).locate_seed(config.seed).stage1
-
-    def read_first(folder: Path) -> dict[str, Any] | None:
-        begins = config.resume and first.has_run and not RunFolder(folder).stage1.path.exists()
-        return read_json(first.config_path).get("config") if begins else None
-
+    name, first = name_run(config), RunFolder(find_run_folder(config)).locate_seed(config.seed)
     for seed in range(config.seed, config.seed + config.seeds):
         own = RunFolder(name).locate_seed(seed).path.name
-        one = dataclasses.replace(config, seed=seed, seeds=1, run_name=f"{name}/{own}")
+        one = follow_first_seed(dataclasses.replace(config, seed=seed, seeds=1, run_name=f"{name}/{own}"), first)
         folder = find_run_folder(one)
-        if stored := distributed.run_on_rank_0(partial(read_first, folder)):
-            as_first = use_stored_length(one, stored)
-            one = dataclasses.replace(one, restarts=as_first.restarts, photo_augment=as_first.photo_augment)
         label = within(f"seed {seed} ({seed - config.seed + 1} of {config.seeds})")
         with lock_run_folder(folder), label:
             yield one
+
+
+def follow_first_seed(config: C, first: RunFolder) -> C:
+    """Return the configuration of a seed that joins an extended run: with the first one's restarts and augmentation."""
+
+    def read_first() -> dict[str, Any] | None:
+        is_new = not RunFolder(find_run_folder(config)).stage1.path.exists()
+        is_joining = config.resume and is_new and first.stage1.has_run
+        return read_json(first.stage1.config_path).get("config") if is_joining else None
+
+    if not (stored := distributed.run_on_rank_0(read_first)):
+        return config
+    as_first = use_stored_length(config, stored)
+    return dataclasses.replace(config, restarts=as_first.restarts, photo_augment=as_first.photo_augment)
 
 
 def train_seeds(config: Config, make_notes: MakeNotes | None = None) -> tuple[dict[str, Any], list[Path]]:

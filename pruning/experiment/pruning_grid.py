@@ -18,8 +18,9 @@ from decentralized.pruning.experiment.reused_runs import reuse_runs
 from decentralized.pruning.outputs.score_table import join_score_tables
 from decentralized.training import grid
 from decentralized.training.grid_plan import name_grid, plan_cells
+from decentralized.training.runner import follow_first_seed
 from decentralized.training.storage.resolve import find_pruning_folder, resolve_command
-from decentralized.training.storage.run_folder import lock_run_folder, name_run
+from decentralized.training.storage.run_folder import find_run_folder, lock_run_folder, name_run
 from decentralized.utils.config.conditions import check_given, check_options, name_option, without_effect
 from decentralized.utils.config.parser import parse, read_flags
 from decentralized.utils.config.pruning_flags import PruningCommand, PruningConfig
@@ -164,9 +165,10 @@ def split_seeds(setting: grid.Cell, has_seed_folders: bool) -> list[grid.Cell]:
     if config.seeds == 1 and not has_seed_folders:
         return [dataclasses.replace(setting, name=name_run(config), config=config)]
     cells = []
+    first = RunFolder(find_run_folder(config)).locate_seed(config.seed)
     for seed in range(config.seed, config.seed + config.seeds):
         name = RunFolder(name_run(config)).locate_seed(seed).path.as_posix()
-        of_seed = dataclasses.replace(config, seed=seed, seeds=1, run_name=name)
+        of_seed = follow_first_seed(dataclasses.replace(config, seed=seed, seeds=1, run_name=name), first)
         cells.append(dataclasses.replace(setting, name=name, config=of_seed))
     return cells
 

@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 
 from decentralized.attribution.method import load_method
-from decentralized.former_names import LINKED, MOVED_APART, TOP_LEVEL, find_present_name, read_table
+from decentralized.former_names import LINKED, MOVED, MOVED_APART, TOP_LEVEL, find_present_name, read_table
 from decentralized.utils.args import Config
 from decentralized.utils.config.parser import parse
 from decentralized.utils.registry import NETWORKS, load
@@ -143,12 +143,18 @@ def test_a_module_gives_the_names_that_left_it():
         "decentralized.pruning.retraining": "select_stage2 draw_random_control train_for_equal_steps",
         "training.labels.pruning_doubts": "LabelDoubts load_doubts judge_labels check_training_labels",
         "decentralized.pruning.removal_reasons": "publish_data explain_removals",
-        "peers.pruning.own_choice": "doubt_labels",
+        "peers.pruning.own_choice": "doubt_labels draw_control_ids", "peers.pruning.pruned_training": "prune_job",
+        "peers.owner_pruning": "TRAININGS", "peers.agreement.common_columns": "fit_together drop_disputed_codes",
+        "decentralized.pruning.stage2.stage2_plan": "TrainingPlan resolve_plans derive_random_control",
+        "decentralized.pruning.stage2.stage2_course": "configure_stage2 resolve_course is_trained_alike",
+        "decentralized.pruning.stage2.continuation": "resolve_epochs shrink_schedule LEARNED_SHARE",
+        "decentralized.pruning.stage2.legacy": "match_counts", "training.labels.record_store": "Run",
         "decentralized.inspections": "advise_shares",
         "decentralized.pruning_grid": "Prunings describe_stage",
         "visualization.experiment_table": "Entry Setting read_settings",
     }  # fmt: skip
-    assert {name.removeprefix("decentralized.") for name in left} == MOVED_APART.keys()
+    inner = (name.removeprefix("decentralized.") for name in left)
+    assert {name if name in MOVED_APART else MOVED[name] for name in inner} == MOVED_APART.keys()
     for former, names in left.items():
         module = importlib.import_module(former)
         assert all(hasattr(module, name) for name in names.split()) and not hasattr(module, "nothing"), former

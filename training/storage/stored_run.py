@@ -84,6 +84,8 @@ def read_stored_run(config: Config, run_dir: Path) -> StoredRun | None:
     record = distributed.run_on_rank_0(read)
     if record is None:
         return None
+    if use_length(record).photo_augment != config.photo_augment and distributed.rank() == 0:
+        say_once("the run keeps the augmentation that it began with: another one needs a new --run_name")
     is_finished = distributed.run_on_rank_0(lambda: RunFolder(run_dir).is_finished)
     recorded = Execution(**record["execution"])
     execution = follow_flags(config, recorded)

@@ -57,7 +57,8 @@ class PrivacyFlags:
             )
         if self.worker_weights == "samples" and self.dp_noise is not None:
             raise UsageError(
-                "--worker_weights samples cannot be combined with --dp_noise, which bounds each gradient: remove one."
+                "--worker_weights samples cannot be combined with --dp_noise, which bounds each gradient: use "
+                "--worker_weights equal."
             )
         if self.class_weights and self.dp_noise:
             raise UsageError("--class_weights cannot be combined with --dp_noise: the weights reveal the number of "

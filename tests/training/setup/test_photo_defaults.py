@@ -121,11 +121,15 @@ def test_an_extended_run_keeps_its_augmentation_in_all_its_trainings(model, phot
 
 @pytest.mark.slow
 @pytest.mark.filterwarnings("ignore::UserWarning")
-def test_a_further_seed_is_augmented_as_the_first(photos, tmp_path):
-    flags = [*photos, "--model", "cnn_quick"]
-    assert main.main([*flags, "--epochs", "1", "--seeds", "2"]) == 0
-    assert main.main([*flags, "--epochs", "3", "--seeds", "3", "--resume"]) == 0
-    assert [read_augmentation(stage) for stage in tmp_path.glob("results/run/seed-*/stage1")] == ["flip"] * 3
+@pytest.mark.parametrize("command, words", [
+    (main, ""), (main_pruned, "--pruning_algorithm random --train_ratio 0.8 0.9"),
+])  # fmt: skip
+def test_a_further_seed_is_augmented_as_the_first(command, words, photos, tmp_path, capsys):
+    flags = [*photos, "--model", "cnn_quick", *words.split()]
+    assert command.main([*flags, "--epochs", "1", "--seeds", "2"]) == 0
+    assert command.main([*flags, "--epochs", "3", "--seeds", "3", "--resume"]) == 0
+    assert [read_augmentation(stage) for stage in tmp_path.glob("results/**/seed-?/stage1")] == ["flip"] * 3
+    assert "keeps the augmentation" in capsys.readouterr().err
 
 
 @pytest.mark.slow
