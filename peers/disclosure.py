@@ -60,8 +60,9 @@ IN_CORRECTING = (
 )
 JUDGE_SUMS = "sums of the judge's features of your training images, of their products, and by label"
 RISK_OF_JUDGE = (
-    "the total reveals the mean features of each class, and can reveal who is in a small team's data; the difference "
-    "from the sums of another run can expose the images or labels that have changed"
+    "the total reveals the mean features of each class; an owner can test whether an image is in the others' data, if "
+    "these have no more images than the judge has features (768 for DINOv2-small); the difference from the sums of "
+    "another run can expose the images or labels that have changed"
 )
 TWO_OWNERS = "with only two owners, masks hide nothing: each can subtract its own part from the total"
 PLANNED = 200  # rounds that are counted; the others are taken to be like them

@@ -273,7 +273,7 @@ def count_labels(job: TeamJob, selection: Selection, pool: LinkedPool) -> tuple[
         whose = ", among them all of yours" if own_unchecked and unchecked < tests else ""
         lines.append(
             f"{unchecked:,} of the team's {tests:,} test labels are unchecked{whose}: their mistakes lower all "
-            "accuracies, and can hide a gain (see --checked_labels)"
+            "accuracies, and can hide a gain (see --checked_labels of 'train')"
         )
     return corrected, lines
 

@@ -213,6 +213,11 @@ def check_same_data(state: OwnerState, own: OwnSamples, choices: Choices, folder
     """Raise UsageError where the data are not those that the others know of."""
     if state.data not in ("", own.digest):
         has_agreed = RunFolder(folder).agreed_path.is_file()
+        if RunFolder(folder).stage1.has_run and own.config.checked_labels and not recall_checked_labels(folder):
+            raise UsageError(
+                "this run was trained without --checked_labels, which belongs to 'train': remove the flag, or make a "
+                "team file with 'next', and train with both."
+            )
         if has_agreed and own.corrections is not None:
             raise UsageError(
                 "the owners have agreed on other data or --corrections, so these need a new run: one owner makes its "

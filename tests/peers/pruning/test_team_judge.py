@@ -332,6 +332,13 @@ def test_owners_that_are_killed_end_with_the_same_bits(team, corrected, monkeypa
     assert not kills and read_results(team) == read_results(corrected)
 
 
+def test_checked_labels_after_the_training_are_named_as_the_cause(team):
+    team.own_flags = {2: {"checked_labels": "val"}}
+    team.paths = [*team.paths[:2], team.paths[0]]  # which has a folder val/
+    with pytest.raises(UsageError, match="trained without --checked_labels, which belongs to 'train'"):
+        team.finish(ask(**RELABEL), owners=[2])
+
+
 @pytest.mark.parametrize("flags, reason", [
     ("--wrong_labels relabel --train_ratio 0.5", "uses no scores"),
     ("--wrong_labels mend", "invalid choice"),
