@@ -30,7 +30,7 @@ def test_no_message_holds_a_marked_sample_and_sums_are_masked(tmp_path):
     marks = [b"Marked P", b"markedly", b"61.234567", b"bonn.csv", np.float64(61.234567).tobytes()]
     marks.append(np.float32([61.234567, 0]).tobytes())  # as the first two features of its row
     assert not [mark for mark in marks for message in sent if mark in message]
-    histograms = [np.frombuffer(message, "<i8") for message in sent if len(message) == 8 * 10370]
+    histograms = [np.frombuffer(message, "<i8") for message in sent if len(message) >= 8 * 10370]
     assert histograms and min(np.median(np.abs(counts.astype(float))) for counts in histograms) > 1e18
 
 

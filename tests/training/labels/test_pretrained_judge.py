@@ -156,8 +156,8 @@ def test_what_cannot_be_judged_is_refused_before_stage_1(flags, cause, tmp_path,
     assert cause in refused(capsys, main_pruned.main(words)) and not list(tmp_path.rglob("metrics.jsonl"))
 
 
-def test_a_team_is_told_why_it_has_no_judge(capsys):
-    assert "images of all owners" in refused(capsys, run_team(["prune", "team.json", "--check_with", "hf:any"]))
+def test_a_team_is_told_which_command_takes_the_judge(capsys):
+    assert "the command 'prune'" in refused(capsys, run_team(["train", "team.json", "--check_with", "hf:any"]))
 
 
 @pytest.mark.slow
