@@ -260,7 +260,8 @@ def train_owner(asked: Namespace) -> None:
         if owner.is_scored:
             lines.append(f"for the scores of your samples, all owners run: {spell_command('score', asked)}")
         if may_use_judge(owner):
-            lines.append(f"to let a judge correct the labels, all owners run: {spell_command('prune', asked)} {BY_JUDGE}")
+            command = f"{spell_command('prune', asked)} {BY_JUDGE}"
+            lines.append(f"to let a judge correct the labels, all owners run: {command}")
         print("\n".join([*lines, publish_report(owner.run, owner.job.config), *absences]), flush=True)
 
 
