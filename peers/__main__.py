@@ -164,7 +164,7 @@ def add_pruning_flags(parser: argparse.ArgumentParser) -> None:
         "--stage2_epochs",
         type=float,
         metavar="X",
-        help="the length of stage 2 (default: that of stage 1, or usually a quarter of it with --stage2_from stage1)",
+        help="epochs of stage 2 (default: as many as stage 1, or usually a quarter with --stage2_from stage1)",
     )
 
 

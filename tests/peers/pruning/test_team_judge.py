@@ -55,9 +55,9 @@ def write_owner(folder, k, shift_label, is_checked, scenes=90):
     return folder
 
 
-def train_owners(folder, shifts, checked=(0, 1), **terms):
+def train_owners(folder, shifts, checked=(0, 1), flags="", **terms):
     folders = [write_owner(folder / f"images{k}", k, shift, k in checked) for k, shift in enumerate(shifts)]
-    team = SmallTeam(folder, folders, "--model linear --epochs 4 --augment none --lr 0.01", **terms)
+    team = SmallTeam(folder, folders, f"--model linear --epochs 4 --augment none --lr 0.01 {flags}", **terms)
     team.own_flags = {k: {"checked_labels": "val"} for k in checked}
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr("decentralized.peers.learning.own_results.write_label_check", lambda *_, **__: None)
@@ -188,6 +188,17 @@ def test_an_owner_without_checks_that_swaps_two_classes_is_corrected(tmp_path):
     team = train_owners(tmp_path, [lambda scene: 0] * 3, checked=(0,), has_scores=False)
     team.finish(ask(**RELABEL))
     assert [count_wrong_labels(run.path) for run in team.runs] == [0] * 3
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("flags, terms", [
+    ("--class_weights balanced", {}), ("--protocol fedavg", {"secure_aggregation": True}),
+])  # fmt: skip
+def test_the_judge_works_beside_other_settings(tmp_path, flags, terms):
+    team = train_owners(tmp_path, [misfile_some] * 3, flags=flags, **terms)
+    team.finish(ask(**RELABEL))
+    assert [count_wrong_labels(run.path) for run in team.runs] == [0] * 3
+    assert len(set(read_results(team, ["model.safetensors"]))) == 1
 
 
 @pytest.mark.slow

@@ -45,6 +45,7 @@ def test_resnets_get_the_recipe_and_keep_their_optimizer_and_epochs(model):
 @pytest.mark.parametrize("flags", [
     "--lr 0.05", "--momentum 0.9", "--optimizer sgd", "--optimizer adam", "--protocol d2", "--protocol fedavg",
     "--rules 16", "--num_workers 1", "--dp_noise 1", "--aggregation median", "--model densenet121",
+    "--weights earlier.pt", "--protocol local",
 ])  # fmt: skip
 def test_other_trainings_keep_the_general_defaults(flags):
     assert describe(configure(f"--model resnet18 --epochs 4 {flags}")) == GENERAL
