@@ -18,6 +18,7 @@ from decentralized.peers.exchange.post import TURN
 from decentralized.peers.owner_pruning import STAGE2, prune_together, publish_pruning
 from decentralized.peers.pruning import pruned_training, team_judge
 from decentralized.peers.pruning.pruning_request import read_pruning
+from decentralized.training.core import frozen_features
 from decentralized.training.labels import similar_images
 from decentralized.training.labels.model_outputs import solve_leaving_out
 from decentralized.training.labels.pretrained_judge import replace_inputs
@@ -29,6 +30,7 @@ from decentralized.utils.stored.run_files import read_labels
 from decentralized.utils.stored.sentences import EQUAL_STEPS
 from decentralized.visualization.report import write_report
 from tests.command import load, refused
+from tests.networks.test_published_networks import publish
 from tests.peers.pruning.test_team_pruning import FLAGS, copy_team, make_animals, train_team
 from tests.peers.teams import Killed, SmallTeam
 from tests.training.labels.made_up_judge import CLASSES, count_wrong_labels, use_made_up_judge
@@ -341,6 +343,35 @@ def test_owners_that_are_killed_end_with_the_same_bits(team, corrected, monkeypa
     monkeypatch.setattr(team_judge, "compute_features", compute)
     team.finish(ask(**RELABEL), watch=lambda k, moment, place, *_: kill(k, moment, *place[:2]))
     assert not kills and read_results(team) == read_results(corrected)
+
+
+@pytest.mark.slow
+def test_a_kill_amid_a_real_judges_features_loses_none_and_changes_no_bit(trained, tmp_path, monkeypatch):
+    monkeypatch.undo()  # of the made-up judge
+    publish(tmp_path / "tiny", "dinov2")
+    command = ask(**RELABEL | {"check_with": f"hf:{tmp_path / 'tiny'}"}, epochs=1.0)
+    compute_parts, batch_sizes, kill_after = frozen_features.compute_parts, [], set()
+
+    def compute_until_killed(*arguments):
+        for name, ids_b, features_bF in compute_parts(*arguments):
+            yield name, ids_b, features_bF
+            batch_sizes.append(len(ids_b))
+            if len(batch_sizes) in kill_after:
+                raise Killed
+
+    def correct(name):
+        monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path / name / "cache"))
+        batch_sizes.clear()
+        team = copy_team(trained, tmp_path / name / "results")
+        team.finish(command)
+        folders = [folder for run in team.runs for folder in run.path.glob("pruning_*")]
+        return [(folder / file).read_bytes() for folder in folders for file in ("model.safetensors", "cleaned.csv")]
+
+    monkeypatch.setattr(frozen_features, "compute_parts", compute_until_killed)
+    whole = correct("whole")
+    kill_after.update({1, 6})
+    assert correct("killed") == whole and len(whole) == 6
+    assert sum(batch_sizes) == 3 * 120
 
 
 def test_checked_labels_after_the_training_are_named_as_the_cause(team):
