@@ -20,6 +20,7 @@ from torch import Tensor
 from decentralized.former_names import forward_names
 from decentralized.pruning.jobs.refitted_models import add_refits
 from decentralized.pruning.retraining import train_and_compare
+from decentralized.pruning.stage2.stage2_plan import plan_corrected_data
 from decentralized.pruning.stage2.stage2_record import NewLabels, Origin, Stage2
 from decentralized.training.core.new_labels import read_new_labels
 from decentralized.training.labels.refit.checked_judgement import can_refit
@@ -35,9 +36,7 @@ def count_suspects(check: SampleRecord) -> int:
 def retrain_cleaned(run: FinishedRun, check: SampleRecord, action: str) -> dict[str, Any]:
     """Train stage 2 by an ``action``, drop or relabel, and return its comparison, which is also written."""
     if action == "relabel":
-        is_pruned = run.config.keep_samples and run.job.execution.rules.has_kept_samples_in_relabel
-        stage2 = Stage2(Origin(action, 1.0, action), run.job.train_ids if is_pruned else None, suggest_labels(check))
-        comparison = train_and_compare(run, stage2)
+        comparison = train_and_compare(run, plan_corrected_data(run.job, suggest_labels(check)))
         return add_refits(run, comparison) if can_refit(check.run.job) else comparison
     kept_ids = select_samples(check, check.trust_m)
     share = round(len(kept_ids) / len(run.job.train_ids), 4)

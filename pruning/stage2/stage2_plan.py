@@ -26,7 +26,7 @@ from torch import Tensor
 from decentralized.former_names import forward_names
 from decentralized.pruning.rules.triage import FEWEST_OF_WORKER
 from decentralized.pruning.stage2.stage2_course import Basis, Course, plan_course
-from decentralized.pruning.stage2.stage2_record import Origin, Stage2
+from decentralized.pruning.stage2.stage2_record import NewLabels, Origin, Stage2
 from decentralized.training.core.prepared_job import Job
 from decentralized.utils.config.conditions import WITHOUT_SERVER
 from decentralized.utils.random import uniform
@@ -54,6 +54,12 @@ def plan_stage2(basis: Basis, data: Stage2, is_uneven: bool) -> Training:
     config = basis.job.config
     is_weighted = is_uneven and WITHOUT_SERVER.counts(config)  # a server weights them anyway
     return Training(data, plan_course(basis), "samples" if is_weighted else config.worker_weights)
+
+
+def plan_corrected_data(job: Job, new_labels: NewLabels) -> Stage2:
+    """Return the data of a stage 2 that only corrects labels. What stage 1 has left out stays out."""
+    is_pruned = job.config.keep_samples and job.execution.rules.has_kept_samples_in_relabel
+    return Stage2(Origin("relabel", 1.0, "relabel"), job.train_ids if is_pruned else None, new_labels)
 
 
 def can_stage1_stand_in(basis: Basis, origin: Origin) -> bool:
