@@ -152,6 +152,7 @@ def test_a_module_gives_the_names_that_left_it():
         "decentralized.inspections": "advise_shares",
         "decentralized.pruning_grid": "Prunings describe_stage",
         "visualization.experiment_table": "Entry Setting read_settings",
+        "visualization.reading.compared_stages": "CONTROLS",
     }  # fmt: skip
     inner = (name.removeprefix("decentralized.") for name in left)
     assert {name if name in MOVED_APART else MOVED[name] for name in inner} == MOVED_APART.keys()

@@ -7,10 +7,12 @@ from sklearn.datasets import load_digits
 from torch import nn
 
 import decentralized as dl
+from decentralized.utils.stored.folder_reader import RunFolder
+from decentralized.utils.stored.sentences import EQUAL_STEPS
 from decentralized.visualization.drawing.measures import Shown
 from decentralized.visualization.experiment_figures import draw_experiment
 from decentralized.visualization.plot_utils import TEST_LOSS, Curve, draw_loss_curves, draw_stage_losses
-from decentralized.visualization.plots.pruning_plots import draw_run_comparison
+from decentralized.visualization.plots.pruning_plots import draw_run_comparison, prunings
 from decentralized.visualization.reading.run_names import name_runs
 from decentralized.visualization.reading.run_records import Records
 from decentralized.visualization.report import write_report
@@ -71,7 +73,7 @@ def test_a_correction_is_not_called_a_pruning(tmp_path):
         [path] = run.glob("comparison_relabel*.json" if change == "correcting" else "comparison_if_0.95*.json")
         assert draw_run_comparison(Records(run), path).axes[2].texts[0].get_text().strip() == change
         page = write_report(run).read_text()
-        assert f"Models after {change}" in page and ("against random pruning" in page) == (change == "pruning")
+        assert f"Models after {change}" in page and ("against random" in page) == (change == "pruning")
         assert f">{change.capitalize()} and retraining</h2>" in page
 
 
@@ -80,3 +82,15 @@ def test_a_retraining_on_all_samples_names_no_share(tmp_path):
     run = prune(tmp_path, "--pruning_algorithm", "noprune")
     assert draw_stage_losses(run).legends[0].texts[-1].get_text() == "stage 2: unchanged data"
     assert name_runs([run / "stage1", run / "stage2_noprune"]) == ["all samples", "unchanged data"]
+
+
+@pytest.mark.slow
+def test_the_control_on_all_samples_has_one_name(tmp_path):
+    prune(tmp_path, *"--pruning_algorithm if --train_ratio 0.5 --stage2_epochs 1".split())
+    run = prune(tmp_path, *"--pruning_algorithm if --train_ratio 0.7 --stage2_from stage1".split())
+    controls = sorted(run.glob("stage2_noprune_*"))
+    rows = prunings([RunFolder.read_comparison(path) for path in RunFolder(run).list_comparisons()])
+    legend = [text.get_text() for text in draw_stage_losses(run).legends[0].texts]
+    assert len(controls) == len({row.name for row in rows if row.name.startswith(f"{EQUAL_STEPS}, ")}) == 2
+    assert any(name.startswith(f"stage 2: {EQUAL_STEPS}, ") for name in legend)
+    assert EQUAL_STEPS in name_runs([run / "stage1", controls[0]])[1]

@@ -278,6 +278,8 @@ def get_selection(pruning: Mapping[str, Any]) -> str | None:
 def name_pruning(pruning: Mapping[str, Any]) -> str:
     """Return the method of a pruning or a comparison with its selection, such as "IF (cover)" or "DICE (top) in 2
     steps"."""
+    if pruning["algorithm"] == "noprune" and pruning.get("is_control"):
+        return EQUAL_STEPS
     name = spell_method(pruning["algorithm"], pruning.get("is_centred"))
     if selection := get_selection(pruning):
         name += f" ({spell_selection(selection)})"

@@ -7,6 +7,7 @@ Legend: S seeds, T logged rounds, R rows.
 
 from __future__ import annotations
 
+import textwrap
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -34,8 +35,9 @@ if TYPE_CHECKING:
     from decentralized.visualization.reading.run_records import Records
 
 LONGEST_TITLE = 240  # letters
+LONGEST_PANEL_TITLE = 30  # letters on a line
 EQUAL_STEPS_LOOK = style_method("noprune")
-BASELINES = {"over_random": "random pruning", "over_equal_steps": "as many steps", "over_stage1": "stage 1"}
+BASELINES = {"over_random": "random", "over_equal_steps": sentences.EQUAL_STEPS, "over_stage1": "stage 1"}
 
 
 @dataclass(frozen=True)
@@ -161,8 +163,10 @@ def prunings(records: Sequence[Comparison]) -> list[Pruning]:
     records.sort(key=lambda record: (-record["ratio"], _place(record["algorithm"])))
     rows = [_row("stage 1, all samples", records[0], "stage1", style_method(None))]
     shorter = {record["runs"]["equal_steps"][0].name: record for record in records if record["runs"]["equal_steps"]}
-    for name, record in shorter.items():
-        label = sentences.EQUAL_STEPS if len(shorter) == 1 else f"all samples, {name.removeprefix('stage2_noprune_')}"
+    for record in shorter.values():
+        label = sentences.EQUAL_STEPS
+        if len(shorter) > 1:
+            label = sentences.name_stage2({**record, "algorithm": "noprune", "is_distilled": False}, label)
         rows.append(_row(label, record, "equal_steps", EQUAL_STEPS_LOOK))
     for ratio in dict.fromkeys(record["ratio"] for record in records):
         group = [record for record in records if record["ratio"] == ratio]
@@ -244,7 +248,8 @@ def draw_all_comparisons(rows: Sequence[Pruning]) -> Figure:
         low, high = axes.get_xlim()
         axes.set_xlim(min(low, -least), max(high, least))
         axes.xaxis.set_major_locator(MaxNLocator(5, steps=[1, 2, 2.5, 5, 10]))
-        axes.set(title=f"Difference from {baseline}", xlabel=f"{metric.label(f'{unit}test')}\n{intervals}")
+        title = textwrap.fill(f"Difference from {baseline}", LONGEST_PANEL_TITLE)
+        axes.set(title=title, xlabel=f"{metric.label(f'{unit}test')}\n{intervals}")
     heading = f"Effect of {change} on the test set"
     if seeds != 2:
         heading += ". Filled marks: the 95 % interval excludes zero"

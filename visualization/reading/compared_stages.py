@@ -10,15 +10,15 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
+from decentralized.former_names import forward_names
 from decentralized.utils.errors import UsageError
 from decentralized.utils.files import PathLike
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.sentences import name_pruning, name_stage2
 from decentralized.utils.stored.stage_folders import first_stage, is_stage, no_run, seeds_of
 from decentralized.visualization.reading.run_names import name_rows, read_seeds_row
-from decentralized.visualization.reading.stage_groups import StageGroup, group_named_folders, group_stages
+from decentralized.visualization.reading.stage_groups import StageGroup, group_named_folders, group_stages, is_control
 
-CONTROLS = ("random", "noprune")  # trained beside a pruning, to judge it
 MOST_PRUNINGS = 6  # of a run, in a figure that has not asked for all of them
 
 
@@ -55,7 +55,7 @@ def choose_stages(folder: Path) -> list[StageGroup]:
 def list_prunings(run: Path) -> list[StageGroup]:
     """Return the stages 2 in the folder of a run. Controls are left out unless there is nothing else."""
     groups = [group for name, group in _group_inner_stages(run).items() if RunFolder(name).is_stage2]
-    return [group for group in groups if not all(map(_is_control, _list_own_stages(group)))] or groups
+    return [group for group in groups if not all(map(is_control, _list_own_stages(group)))] or groups
 
 
 def _group_inner_stages(run: Path) -> dict[str, StageGroup]:
@@ -104,15 +104,6 @@ def _find_other_stage1(run: Path) -> StageGroup:
     return StageGroup(stages)
 
 
-def _is_control(stage: Path) -> bool:
-    """Return whether a stage 2 was trained only for comparison with other prunings."""
-    folder = RunFolder(stage)
-    setup = folder.read_setup()
-    method = (setup["pruning"] or {}).get("algorithm")
-    is_compared = folder.parent.locate_comparison(stage.name.partition("_")[2]).is_file()
-    return method in CONTROLS and setup["config"].get("pruning_algorithm") != method and not is_compared
-
-
 def limit_prunings(groups: Sequence[StageGroup], latest: str = "") -> list[StageGroup]:
     """Return all prunings or, of too many, the smallest share of each method and the stage with the name ``latest``."""
     if len(groups) <= MOST_PRUNINGS:
@@ -149,7 +140,7 @@ def describe_pruning(group: StageGroup, stage1: StageGroup) -> str:
     try:
         share = statistics.mean(pruning["ratio"] if pruning else 1 for pruning in prunings)
         first = read_pruning(group)
-        method = name_pruning(first)
+        method = name_pruning(first | {"is_control": any(map(is_control, group.stages))})
     except (KeyError, TypeError):
         return ""
     changes: dict[str, Any] = {"is_distilled": prunings[0].get("is_distilled")}
@@ -220,3 +211,6 @@ def identify_run(group: StageGroup) -> Path:
     folder = RunFolder(group.stages[0].resolve()).parent
     is_of_seeds = len(group.stages) + group.missing > 1
     return folder.parent.path if is_of_seeds and folder.is_seed else folder.path
+
+
+forward_names(__name__)

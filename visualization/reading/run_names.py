@@ -159,8 +159,8 @@ def _spell_pruning(row: Row) -> str:
     method = row.config.get("pruning")
     if method is None:
         return "none"
-    selection = row.config.get("selection")
-    return name_pruning({"algorithm": str(method), "selection": selection, "is_centred": row.is_centred})
+    pruning = {"algorithm": str(method), "selection": row.config.get("selection")}
+    return name_pruning(pruning | {"is_centred": row.is_centred, "is_control": row.is_control})
 
 
 def _spell_value(name: str, value: object) -> str:

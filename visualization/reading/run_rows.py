@@ -24,7 +24,7 @@ from decentralized.utils.stored.sentences import KEEPING_ALL, get_selection
 from decentralized.utils.stored.stage_folders import seeds_of, stages_of
 from decentralized.utils.user_code import parse_options
 from decentralized.visualization.drawing.measures import setting_text
-from decentralized.visualization.reading.stage_groups import group_stages
+from decentralized.visualization.reading.stage_groups import group_stages, is_control
 
 DEEPEST = 6  # folders below the one that is named
 PRUNED = ("prune_steps", "val_folds", "prune_scope", "stage2_from")  # settings that say how a stage 2 was pruned
@@ -62,6 +62,7 @@ class Row:
     options: tuple[str, ...] = ()
     test_corrections: str = ""
     is_centred: bool | None = None  # the scores that have pruned it
+    is_control: bool = False
 
     @property
     def source(self) -> tuple[str, str]:
@@ -164,6 +165,7 @@ def read_row(label: str, folder: Path, stages: Sequence[RunFolder]) -> Row:
     costs = mean("rounds"), mean("bytes"), mean("seconds")
     row = Row(label, folder, config, metric, values, *costs, options=options)
     row.is_centred = pruning.get("is_centred")
+    row.is_control = is_control(stages[0].path)
     record = read_json(stages[0].config_path) if stages[0].has_run else {}
     with contextlib.suppress(KeyError, TypeError):  # the record has no digests
         data = record["identity"]["data"]

@@ -21,6 +21,7 @@ from decentralized.utils.stored.sentences import is_unchanged
 from decentralized.utils.stored.stage_folders import is_stage, seeds_of, seeds_or_stage, stages_of
 
 UNFINISHED = "unfinished"
+CONTROLS = ("random", "noprune")  # trained beside a pruning, to judge it
 
 
 @dataclass(frozen=True)
@@ -72,6 +73,15 @@ class StageGroup:
         if self.missing:
             text += f", {self.missing} missing"
         return text
+
+
+def is_control(stage: Path) -> bool:
+    """Return whether a stage 2 was trained only for comparison with other prunings."""
+    folder = RunFolder(stage)
+    setup = folder.read_setup()
+    method = (setup["pruning"] or {}).get("algorithm")
+    is_compared = folder.parent.locate_comparison(stage.name.partition("_")[2]).is_file()
+    return method in CONTROLS and setup["config"].get("pruning_algorithm") != method and not is_compared
 
 
 def add_costs(line: Evaluation, costs: dict[str, float]) -> Evaluation:

@@ -105,7 +105,7 @@ def test_all_prunings_stand_by_share_kept_with_their_control(folder):
     figure = draw_all_comparisons(rows)
     assert_legible(figure)
     final, over_random, over_stage1 = figure.axes
-    assert over_random.get_title("left") + over_random.get_title() == "Difference from random pruning"
+    assert over_random.get_title("left") + over_random.get_title() == "Difference from random"
     assert [text.get_text() for text in final.texts] == ["90.0 %", "92.5 %", "92.5 %", "92.5 %", "87.5 %"]
     marks = {axes: axes.lines[1:] for axes in (over_random, over_stage1)}  # the first line of each is zero
     assert [mark.get_ydata()[0] for mark in over_random.lines[1:3]] == [2, 3]
@@ -195,7 +195,7 @@ def test_long_names_leave_room_for_the_captions(folder):
     for axes in figure.axes[1:]:
         assert axes.xaxis.label.get_window_extent().width < axes.bbox.width
     _, left, right = fit_figure(figure, width=7).axes
-    assert "\n" in left.get_title("left")
+    assert "\n" in right.get_title("left")
     assert not left.xaxis.label.get_window_extent().overlaps(right.xaxis.label.get_window_extent())
 
 
@@ -203,7 +203,7 @@ def test_long_names_leave_room_for_the_captions(folder):
 def test_a_continued_correction_is_compared_with_as_many_steps(folder):
     lead = {"over_equal_steps": [0.001, -0.003, 0.005]}
     panel = draw_sheet(folder, record("relabel", 1.0, None, **lead)).axes[1]
-    assert panel.get_title("left") == "Difference from as many steps"
+    assert panel.get_title("left") == "Difference from all samples\nfor as many steps"
     np.testing.assert_allclose(panel.collections[0].get_segments()[0][:, 0], [-0.3, 0.5])
     assert len(draw_sheet(folder, record(**lead)).axes) == 3, "a random control has as many steps already"
     assert not draw_sheet(folder, record("relabel", 1.0, None, is_continued=True)).axes[1].collections
