@@ -33,7 +33,6 @@ from typing import Any
 from unittest import mock
 
 from decentralized.commands import COMMANDS
-from decentralized.former_names import find_present_name
 from decentralized.utils.stored.formats import FORMAT
 from tests import ROOT
 
@@ -256,12 +255,8 @@ def is_command(name: str) -> bool:
 
 
 def list_unlisted_commands(listed: Collection[str]) -> list[str]:
-    """The commands and the benchmarks that these names lack."""
-    modules = {find_present_name(name.split()[-1]) for name in listed if name.startswith("python -m benchmarks")}
-    files = [file for file in ROOT.glob("benchmarks/*/*.py") if "\n@benchmark(" in file.read_text()]
-    benchmarks = [f"benchmarks.{file.parent.name}.{file.stem}" for file in files]
-    unlisted = [f"python -m {module}" for module in benchmarks if find_present_name(module) not in modules]
-    return unlisted + [f"decentralized {name}" for name in COMMANDS if f"decentralized {name}" not in listed]
+    """The commands that these names lack. Benchmarks are no interface, except those that are listed already."""
+    return [f"decentralized {name}" for name in COMMANDS if f"decentralized {name}" not in listed]
 
 
 def write(new: Collection[str]) -> None:
