@@ -6,6 +6,7 @@ benchmarks/pack_cifar.py fills FOLDER. The setting ring-pairs is then README's c
 pip install ".[pretrained]". A folder of image files works too, with other images and without the judge.
 
 Settings can run side by side. Further flags are those of main_pruned.py. Intervals are over the test images.
+A last table compares the seeds of a setting, with intervals over these.
 A method's time is its whole command without controls. IF comes first, and the others reuse its label check.
 An interrupted command gets no time.
 
@@ -14,8 +15,10 @@ Legend: m training samples, t test samples.
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Iterator
 from pathlib import Path
+from statistics import fmean
 from typing import Any, NamedTuple
 
 import numpy as np
@@ -23,7 +26,7 @@ import torch
 from scipy.stats import binomtest
 
 from decentralized.benchmarks.cifar_arrays import VAL_FRACTION, register_archives
-from decentralized.benchmarks.common import format_interval
+from decentralized.benchmarks.common import cell, format_interval
 from decentralized.benchmarks.harness import POSITIVE, FurtherOptions, Report, benchmark, option
 from decentralized.benchmarks.image_subsets import link_subset, list_true_labels
 from decentralized.benchmarks.stored_results import load_result, time_command
@@ -46,6 +49,9 @@ PAIRS = "--flip_labels 0.2 --flip_kind pairs"
 CORRECTION = "--check_with hf:facebook/dinov2-small --checked_labels val --wrong_labels relabel --stage2_from stage1"
 METHODS = ("if", "dice", "delete", "kfac")
 STAGE1, FULL, REFITTED = "stage 1", "IF, full retraining", "stage 1, refitted"
+BASELINES = STAGE1, "random scores (triage)", REFITTED
+
+Accuracies = dict[str, float]  # of a setting's trainings, in percent
 
 
 class Setting(NamedTuple):
@@ -56,39 +62,65 @@ class Setting(NamedTuple):
     has_people_labels: bool = False
     has_full_retraining: bool = False
     has_judge: bool = False
+    methods: tuple[str, ...] = METHODS
+    stage2_flags: str = ""
 
 
 SETTINGS = {
-    "ring-clean": Setting("--mode ring", "0.7"),
     "ring-pairs": Setting(f"--mode ring {PAIRS}", has_full_retraining=True, has_judge=True),
+    "ring-pairs-seed81": Setting(f"--mode ring {PAIRS} --seed 81", has_judge=True),
+    "ring-pairs-seed82": Setting(f"--mode ring {PAIRS} --seed 82", has_judge=True),
     "ring-people": Setting("--mode ring", has_people_labels=True, has_full_retraining=True, has_judge=True),
+    "ring-people-seed81": Setting("--mode ring --seed 81", has_people_labels=True, has_judge=True),
+    "ring-people-seed82": Setting("--mode ring --seed 82", has_people_labels=True, has_judge=True),
+    "ring-pairs-3+3": Setting(f"--mode ring {PAIRS} --epochs 3", methods=("if",), stage2_flags="--stage2_epochs 3"),
+    "ring-pairs-skewed": Setting(f"--mode ring {PAIRS} --alpha 0.1"),
     "all-pairs": Setting(f"--mode all {PAIRS}"),
-    "ring-pairs-seed81": Setting(f"--mode ring {PAIRS} --seed 81"),
+    "ring-clean": Setting("--mode ring", "0.7"),
 }
+FIRST_SETTINGS = ("ring-clean", "ring-pairs", "ring-people", "all-pairs")
 
 
 class Options(FurtherOptions):
     images: str = option("", "folder with cifar10.npz, or with train/ and test/")
     people_labels: str = option("", "for image files: a CSV file with the columns file and worst_of_three")
-    settings: tuple[str, ...] = option(tuple(SETTINGS)[:-1], "graphs and labels, or a second seed", names=SETTINGS)
+    settings: tuple[str, ...] = option(FIRST_SETTINGS, "graphs, labels and seeds", names=SETTINGS)
     training_images: int = option(15000, "of all workers together", POSITIVE)
     results_dir: str = option("results/benchmarks/cifar_experiment", "where the trainings and the results are stored")
 
 
 @benchmark(Options, __doc__)
 def main(options: Options) -> Report:
-    """Run what is missing, and print a table for each setting."""
+    """Run what is missing, and print a table for each setting and for its seeds."""
     options.parse_further(PruningConfig, *TRAINING.split())  # refuses bad flags before any image is linked
     commands = {name: list_training_flags(options, name) for name in options.settings}
+    seeds_of_setting: dict[str, dict[str, Accuracies]] = defaultdict(dict)
     for name, flags in commands.items():
         steps = list_steps(SETTINGS[name])
         if not Path(options.images, "cifar10.npz").is_file():
             steps.pop("judge", None)
         folder = Path(options.results_dir, name)
         seconds = {step: run_step(folder, step, [*flags, *words.split()]) for step, words in steps.items()}
-        yield Table([name, "accuracy in %", "minus all samples, continued", "kept", "wrong labels", "seconds"])
+        yield Table([name, "accuracy in %", f"minus {EQUAL_STEPS}", "kept", "wrong labels", "seconds"])
         with register_archives():
-            yield from list_rows(flags, seconds)
+            rows = list(list_rows(flags, seconds))
+        yield from rows
+        accuracies = {training: float(accuracy.split()[0]) for training, accuracy, *_ in rows if accuracy}
+        seeds_of_setting[name.partition("-seed")[0]][name] = accuracies
+    for seeds in seeds_of_setting.values():
+        if len(seeds) > 1:
+            yield compare_seeds(seeds)
+
+
+def compare_seeds(seeds: dict[str, Accuracies]) -> Table:
+    """Return the accuracies of the trainings that all seeds have, and their differences, paired by seed."""
+    trainings = [name for name in next(iter(seeds.values())) if all(name in seed for seed in seeds.values())]
+    rows = []
+    for name in trainings:
+        accuracies = [seed[name] for seed in seeds.values()]
+        leads = [[seed[name] - seed[baseline] for seed in seeds.values()] for baseline in BASELINES]
+        rows.append([name, *accuracies, f"{fmean(accuracies):.1f}", *(cell(lead, digits=1) for lead in leads)])
+    return Table(["accuracy in %", *seeds, "mean", *(f"minus {baseline}" for baseline in BASELINES)], rows)
 
 
 def list_training_flags(options: Options, name: str) -> list[str]:
@@ -101,7 +133,7 @@ def list_data_flags(options: Options, name: str) -> list[str]:
     """Return the flags of a setting's images. Image files are linked into a folder of their own."""
     has_people_labels = SETTINGS[name].has_people_labels
     if (archive := Path(options.images, "cifar10.npz")).is_file():
-        dataset = "cifar10n --augment crop_flip" if has_people_labels else f"cifar10 --val_fraction {VAL_FRACTION}"
+        dataset = "cifar10n --augment flip" if has_people_labels else f"cifar10 --val_fraction {VAL_FRACTION}"
         flags = f"--dataset_name {dataset} --max_train {options.training_images}"
         return ["--dataset_path", str(archive), *flags.split()]
     if has_people_labels and not options.people_labels:
@@ -113,11 +145,11 @@ def list_data_flags(options: Options, name: str) -> list[str]:
 
 def list_steps(setting: Setting) -> dict[str, str]:
     """Return the flags of stage 1, of each pruning alone, and of the whole experiment, which adds the controls."""
-    continued = f"--stage2_from stage1 --train_ratio {setting.share} --pruning_algorithm"
+    continued = f"--stage2_from stage1 {setting.stage2_flags} --train_ratio {setting.share} --pruning_algorithm"
     steps = {
         "stage1": "--stage 1 --no-plots",
-        **{method: f"{continued} {method} --no-control --no-plots" for method in METHODS},
-        "controls": f"{continued} {' '.join(METHODS)}",
+        **{method: f"{continued} {method} --no-control --no-plots" for method in setting.methods},
+        "controls": f"{continued} {' '.join(setting.methods)}",
     }
     if setting.has_full_retraining:
         steps["full"] = "--train_ratio auto --pruning_algorithm if --no-control --no-plots"
@@ -143,8 +175,12 @@ def run_step(folder: Path, step: str, flags: list[str]) -> float | None:
 
 def list_trainings(folder: Path) -> dict[str, tuple[Path, str]]:
     """Return the folder of each training by its name, with the step that has timed it."""
-    [run] = RunFolder.read_experiment(RunFolder(folder / "experiment").list_experiments()[0])["runs"]
     trainings = {STAGE1: (RunFolder(folder).stage1.path, "stage1")}
+    if not (experiments := RunFolder(folder / "experiment").list_experiments()):  # a single method makes none
+        runs = read_json(RunFolder(folder).last_comparison_path)["runs"]
+        stages = {"equal_steps": (EQUAL_STEPS, ""), "control": ("random", ""), "stage2": ("IF (triage)", "if")}
+        return trainings | {name: (folder / runs[key][0], step) for key, (name, step) in stages.items() if runs[key]}
+    [run] = RunFolder.read_experiment(experiments[0])["runs"]
     for stage in run["stages"][1:]:
         trainings[stage["name"]] = folder / stage["folder"], stage.get("method") or ""
     if (path := folder / "comparison_if_auto.json").is_file():

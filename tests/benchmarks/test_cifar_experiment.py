@@ -1,6 +1,7 @@
 """README's benchmark, on tiny images."""
 
 import re
+from types import SimpleNamespace
 
 import numpy as np
 import pytest
@@ -10,6 +11,10 @@ from PIL import Image
 from decentralized import main_pruned
 from decentralized.benchmarks import cifar_arrays, pack_cifar
 from decentralized.benchmarks.pruning import cifar_experiment
+from decentralized.utils.config.augmentation import resolve_augmentation
+from decentralized.utils.config.parser import parse
+from decentralized.utils.config.pruning_flags import PruningConfig
+from decentralized.utils.stored.sentences import EQUAL_STEPS
 from tests import ROOT
 from tests.command import refused
 from tests.networks.test_published_networks import publish
@@ -41,6 +46,7 @@ def test_each_training_gets_a_row_and_only_unused_true_labels_validate(tmp_path,
     monkeypatch.setattr(cifar_experiment, "time_command", None)
     assert cifar_experiment.main(words) == 0 and capsys.readouterr().out == table
 
+
 @pytest.fixture
 def packed(tmp_path, monkeypatch):
     """Return a folder with an imitation of both downloads, and with what pack_cifar makes of them."""
@@ -69,20 +75,30 @@ def test_only_the_validation_images_of_cifar10n_keep_their_true_labels(packed, c
     assert "as a raw file" in refused(capsys, pack_cifar.main(["--cifar", packed]))
 
 
+def run_here(_, flags):
+    with cifar_arrays.register_archives():
+        assert main_pruned.main(flags) == 0
+
+
+def shrink(folder):
+    smaller = "--max_train 400 --val_fraction 0.2 --image_size 8 --model mlp --batch_size 16 --no-plots".split()
+    return [*smaller, "--results_dir", folder / "results"]
+
+
+def read_rows(capsys):
+    return {row[0]: row[1:] for row in (line[2:-2].split(" | ") for line in capsys.readouterr().out.splitlines())}
+
+
 @pytest.mark.slow
 def test_the_first_setting_gives_the_table_of_readmes_command(packed, monkeypatch, capsys):
-    def run_here(_, flags):
-        with cifar_arrays.register_archives():
-            assert main_pruned.main(flags) == 0
-
     publish(packed / "tiny", "dinov2")
     correction = cifar_experiment.CORRECTION.replace("facebook/dinov2-small", str(packed / "tiny"))
     monkeypatch.setattr(cifar_experiment, "CORRECTION", correction)
     monkeypatch.setattr(cifar_experiment, "time_command", run_here)
-    smaller = "--max_train 400 --val_fraction 0.2 --image_size 8 --model mlp --batch_size 16 --no-plots".split()
-    smaller += ["--results_dir", packed / "results"]
+    smaller = shrink(packed)
     assert cifar_experiment.main(["--images", packed, "--settings", "ring-pairs", *smaller]) == 0
-    rows = {row[0]: row[1:] for row in (line[2:-2].split(" | ") for line in capsys.readouterr().out.splitlines())}
+    rows = read_rows(capsys)
+    assert set(cifar_experiment.BASELINES) <= set(rows)
     assert rows["stage 1"][2:4] == ["400", "80"] and rows["true labels"][2:4] == ["400", "0"]
     assert {"corrected by the judge", "the judge itself"} <= set(rows)
 
@@ -92,3 +108,25 @@ def test_the_first_setting_gives_the_table_of_readmes_command(packed, monkeypatc
     for file in "table.csv", "scores.csv":
         ours, own = ((packed / "results" / run / "experiment" / file).read_text() for run in ("ring-pairs", "own"))
         assert ours == own
+
+
+@pytest.mark.slow
+def test_an_early_pruning_has_its_controls(packed, monkeypatch, capsys):
+    monkeypatch.setattr(cifar_experiment, "time_command", run_here)
+    assert cifar_experiment.main(["--images", packed, "--settings", "ring-pairs-3+3", *shrink(packed)]) == 0
+    assert {"stage 1", EQUAL_STEPS, "random", "IF (triage)"} <= set(read_rows(capsys))
+
+
+def test_all_settings_have_one_augmentation(packed):
+    options = SimpleNamespace(images=packed, training_images=400, results_dir="results", further=())
+    with cifar_arrays.register_archives():
+        commands = [cifar_experiment.list_training_flags(options, name) for name in cifar_experiment.SETTINGS]
+        configs = [parse(PruningConfig, flags, "") for flags in commands]
+        assert {resolve_augmentation(vars(config), has_colour_images=True) for config in configs} == {"flip"}
+
+
+def test_differences_are_paired_by_seed():
+    first = dict.fromkeys(cifar_experiment.BASELINES, 50.0) | {"IF": 52.0, "only here": 1.0}
+    second = dict.fromkeys(cifar_experiment.BASELINES, 60.0) | {"IF": 62.0}
+    *_, last_row = cifar_experiment.compare_seeds({"first": first, "second": second}).rows
+    assert last_row == ["IF", 52.0, 62.0, "57.0", *["2.0 [2.0, 2.0]"] * 3]
