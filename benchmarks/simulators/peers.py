@@ -5,7 +5,7 @@
     python -m benchmarks.simulators.peers    ours alone, without other Pythons
 
 Nothing is installed. Each PYTHON is that of an environment of its own: with torch, safetensors and
-"flwr[simulation]", or with torch, safetensors and pfl.
+"flwr[simulation]>=1.41,<1.43", or with torch, safetensors and "pfl>=0.6,<0.7". pfl needs Python 3.12 or older.
 
 Two jobs, federated averaging with one local epoch a round, batches of 32, SGD with momentum:
 compute    16 nodes, the CNN on 3 x 32 x 32, 512 samples each: limited by arithmetic
