@@ -139,8 +139,8 @@ CHANGES = [
 ]
 
 
-@pytest.mark.ci_every(2)
 @pytest.mark.slow
+@pytest.mark.ci_every(3)
 @pytest.mark.parametrize(("change", "flags", "what"), CHANGES)
 @pytest.mark.filterwarnings("ignore:.*trainable lora keeps random weights")
 def test_changed_code_gets_a_folder_of_its_own(change, flags, what, tmp_path, capsys):

@@ -11,7 +11,7 @@ from decentralized.benchmarks.speed import rounds
 LITTLE = ["--num_workers", "4", "--max_train", "120", "--model", "mlp"]
 
 
-@pytest.mark.slow
+@pytest.mark.release
 @pytest.mark.usefixtures("forked_processes")
 def test_the_table_of_algorithms(tmp_path, capsys):
     words = ["--algorithms", "D2", "DiLoCo, 10 steps", "--alphas", "1", "--rates", "0.01", "0.1", "--repeats", "2",

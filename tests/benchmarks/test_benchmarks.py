@@ -134,7 +134,7 @@ def test_bad_flags(flags, message, capsys):
     assert message in captured.err and captured.err.count("\n") == 1
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_the_command(tmp_path):
     out = tmp_path / "training.json"
     command = [sys.executable, "-m", "benchmarks.speed.training", "--quick", "--models", "mlp", "--threads", "1"]

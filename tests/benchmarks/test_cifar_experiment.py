@@ -110,7 +110,7 @@ def test_the_first_setting_gives_the_table_of_readmes_command(packed, monkeypatc
         assert ours == own
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_an_early_pruning_has_its_controls(packed, monkeypatch, capsys):
     monkeypatch.setattr(cifar_experiment, "time_command", run_here)
     assert cifar_experiment.main(["--images", packed, "--settings", "ring-pairs-3+3", *shrink(packed)]) == 0

@@ -38,7 +38,7 @@ def test_a_command_that_fails_says_why():
         timed([sys.executable, "-c", "import sys; sys.stderr.write('wrong'); sys.exit(3)"], {}, lambda: 1.0, 60.0)
 
 
-@pytest.mark.slow
+@pytest.mark.release
 @pytest.mark.usefixtures("forked_processes")
 def test_the_whole_command_is_measured(tmp_path, capsys):
     out = tmp_path / "whole.json"

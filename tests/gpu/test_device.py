@@ -64,8 +64,8 @@ TRAININGS = {
 }  # fmt: skip
 
 
-@pytest.mark.ci_every(2)
 @pytest.mark.slow
+@pytest.mark.ci_every(3)
 @pytest.mark.parametrize("name", TRAININGS)
 @in_own_process
 def test_training_gives_the_bits_of_the_cpu(name):
@@ -122,8 +122,8 @@ SCORED = {
 SLOWLY_SCORED = SCORED.keys() - {"mlp-vmap", "chained"}
 
 
-@pytest.mark.ci_every(2)
 @pytest.mark.slow
+@pytest.mark.ci_every(3)
 @pytest.mark.parametrize("name", [pytest.param(n, marks=pytest.mark.slow) if n in SLOWLY_SCORED else n for n in SCORED])
 @in_own_process
 def test_scores_are_the_bits_of_the_cpu(name):

@@ -68,6 +68,7 @@ def inject(failure):
     return mock.patch.object(StepGraph, "_step_row", fail)
 
 
+@pytest.mark.ci_every(2)
 @pytest.mark.parametrize("failure", ["mismatch", "capture", "late capture", "late memory"])
 @in_own_process
 def test_auto_falls_back_and_graph_stops(failure, tmp_path):

@@ -73,6 +73,7 @@ def trained_rows(job):
     return fleet.layout.canonical(fleet.rows_RD)
 
 
+@pytest.mark.ci_every(2)
 @pytest.mark.parametrize("engine", ["loop", pytest.param("graph", marks=pytest.mark.slow)])
 @pytest.mark.parametrize("name", LAYERS)
 @in_own_process
@@ -84,6 +85,7 @@ SCORED = [(name, method) for name in LAYERS for method in ("cascade", "dice", "d
 FAST = {("RNN", "delete"), ("LSTMCell", "delete")}
 
 
+@pytest.mark.ci_every(2)
 @pytest.mark.parametrize(
     "name,method", [case if case in FAST else pytest.param(*case, marks=pytest.mark.slow) for case in SCORED]
 )

@@ -151,6 +151,7 @@ def plain(tmp_path_factory):
 
 
 @pytest.mark.slow
+@pytest.mark.ci_every(2)
 @pytest.mark.parametrize("kind", [*AS_PLAIN, ViewOfWeights, ShuffledChannels, Temperature, DropConnect, Experts])
 def test_a_network_trains_gets_scores_and_is_pruned(tmp_path, plain, kind):
     run = train(tmp_path, kind)

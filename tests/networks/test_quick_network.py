@@ -50,7 +50,7 @@ def test_a_training_of_hours_names_it():
     assert describe_slow_training(job, 240) is None
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_it_resumes_prunes_and_exports(tmp_path):
     quick = *QUICK, "--eval_every", "100", "--max_train", "160", "--val_fraction", "0.03"
     whole = train(tmp_path, *LONGER, *quick, name="whole")

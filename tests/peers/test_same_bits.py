@@ -40,9 +40,9 @@ def test_gossip_on_a_table_with_its_defaults(tmp_path):
     assert owners[0].job.config.model == "mlp_table" and len(set(owners[0].job.step_weights_N)) == 3
 
 
-@pytest.mark.ci_every(2)
 @pytest.mark.filterwarnings("ignore:--protocol d2 adjusts the weights")
 @pytest.mark.slow
+@pytest.mark.ci_every(3)
 @pytest.mark.parametrize("count, flags", [
     (4, "--final_average --local_steps 2"), (3, "--order cta"), (4, "--mode exponential --class_weights balanced"),
     (5, "--mode all"), (4, "--lost_messages 0.3 --absent_workers 0.3 --optimizer adamw --lr 0.01"),

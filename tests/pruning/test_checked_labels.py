@@ -143,6 +143,7 @@ def test_too_few_checks_get_further_random_rows_and_any_edited_sheet_stays(tmp_p
 
 
 @pytest.mark.slow
+@pytest.mark.filterwarnings("ignore:the model always gives the same prediction")
 def test_the_cleaned_table_has_every_cell_as_typed_and_trains_without_its_additions(tmp_path):
     table = check_rows(TABLE, TRUE).assign(note=" a; b ", empty="", is_checked="007").astype(str)
     table.loc[200, "note"], table.loc[201, "label"], table.loc[202, "x"] = 'two\n"lines"', "", "1.50"
@@ -186,6 +187,7 @@ def test_all_commands_share_one_check_that_test_labels_do_not_change(tmp_path):
     assert pd.read_csv(tmp_path / "a/scores.csv").is_wrong_if.tolist() == is_wrong["train"].tolist()
 
 
+@pytest.mark.ci_every(2)
 @pytest.mark.fast_cases(1)
 @pytest.mark.parametrize("form", ["array", "series", "column", "file"])
 def test_python_takes_missing_values_and_names_the_rows_as_the_program_does(tmp_path, form):

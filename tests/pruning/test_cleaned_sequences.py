@@ -51,6 +51,7 @@ def run_command(run, name, capsys):
 
 
 @pytest.mark.slow
+@pytest.mark.ci_every(3)
 @pytest.mark.parametrize("seed", range(6))
 def test_the_file_says_what_the_last_model_trained_on(seed, tmp_path, capsys):
     generator = random.Random(seed)

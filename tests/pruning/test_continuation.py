@@ -200,6 +200,7 @@ def test_it_beats_both_controls_and_a_long_retraining_names_the_flag(tmp_path, c
 
 
 @pytest.mark.slow
+@pytest.mark.ci_every(2)
 @pytest.mark.parametrize(
     "flags",
     [

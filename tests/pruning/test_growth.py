@@ -197,6 +197,7 @@ def test_multi_label_beats_chance(tmp_path):
 
 
 @pytest.mark.slow
+@pytest.mark.ci_every(2)
 @pytest.mark.parametrize(
     ("flags", "additions"), [({"protocol": "ridge"}, 3), ({"trainable": "head"}, 6), ({"protocol": "local"}, 6)]
 )

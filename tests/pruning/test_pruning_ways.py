@@ -147,6 +147,7 @@ def judged(*changes: list[float]) -> np.ndarray:
 
 
 @pytest.mark.slow
+@pytest.mark.ci_every(2)
 @pytest.mark.parametrize(
     ("changes", "share"),
     [

@@ -175,7 +175,7 @@ def test_a_cover_of_values_beats_chance(tmp_path):
     assert cover < chance
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_a_cover_of_findings_beats_chance(tmp_path):
     X, y = load_digits(return_X_y=True)
     labels = np.stack([y % 2 == 0, y > 4, np.isin(y, [0, 6, 8, 9]), y == 3], 1) * 1
@@ -186,6 +186,7 @@ def test_a_cover_of_findings_beats_chance(tmp_path):
 
 
 @pytest.mark.slow
+@pytest.mark.ci_every(2)
 @pytest.mark.parametrize("flags", [*({"protocol": name} for name in ("local", "ridge", "fedavg")), {"model": "own"}])
 def test_other_algorithms_and_a_network_without_a_linear_layer(tmp_path, flags):
     if "model" in flags:

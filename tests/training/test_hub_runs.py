@@ -120,6 +120,7 @@ def test_a_tuned_classifier_names_the_classes_that_differ(tmp_path):
     assert len(predict.open_model(more.folder).blueprint["hub"]["config"]["id2label"]) == 3
 
 
+@pytest.mark.ci_every(2)
 @pytest.mark.parametrize("size", [None, 32])
 def test_a_frozen_network_of_timm_trains_on_at_its_size(tmp_path, of_timm, size):  # noqa: F811
     flags = {"image_size": size} if size else {}

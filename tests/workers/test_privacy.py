@@ -215,6 +215,7 @@ def test_engines_agree(model, optimizer):
 
 
 @pytest.mark.slow
+@pytest.mark.ci_every(2)
 @pytest.mark.parametrize("model", ["lstm", "gru"])
 def test_sequences_have_private_steps_too(model):
     common = dict(dataset_name="air", model=model, num_workers=3, max_train=60, batch_size=8, quiet=True, threads=1,

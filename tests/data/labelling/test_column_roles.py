@@ -114,6 +114,7 @@ def test_a_column_called_checked_is_no_input_without_the_flag():
 
 
 @pytest.mark.parametrize("kind", ["features", "texts"])
+@pytest.mark.filterwarnings("ignore:the model always gives the same prediction")
 def test_data_frames_follow_the_same_rules(kind, capsys):
     frame = make_inputs(kind).assign(category=["new", "old"] * 30, label=[None, *LABELS[1:]], expert=CHECKS)
     network = {"layers": 1, "width": 8, "heads": 1} if kind == "texts" else {}
@@ -152,6 +153,7 @@ def test_a_frame_of_images_takes_a_checked_column(has_paths, recwarn):
     assert dl.open(run.folder, data=frame).config["dataset_name"].startswith(("imagefolder", "data"))
 
 
+@pytest.mark.filterwarnings("ignore:the model always gives the same prediction")
 def test_a_stored_run_on_a_frame_of_images_keeps_its_label():
     images = [Image.new("RGB", (8, 8), (k, 0, 0)) for k in range(COUNT)]
     frame = pd.DataFrame({"image": images, "class": ["new", "old"] * 30, "target": LABELS})

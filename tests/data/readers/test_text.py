@@ -563,6 +563,7 @@ def test_a_program_brings_its_own_tokens(monkeypatch):
 
 
 @pytest.mark.slow
+@pytest.mark.ci_every(2)
 @pytest.mark.parametrize("model", ["transformer", "gpt"])
 def test_scored_texts_are_shown_as_text(tmp_path, capsys, model):
     """In tables, in explanations and, escaped, in the report."""

@@ -95,7 +95,9 @@ def test_the_content_names_the_run_and_finds_it_again(tmp_path):
 
 
 @pytest.mark.slow
+@pytest.mark.ci_every(2)
 @pytest.mark.parametrize("kind", ["arrays", "frame"])
+@pytest.mark.filterwarnings("ignore:.*a model has suggested")
 def test_a_second_review_keeps_the_first_corrections(tmp_path, kind):
     X, y = (part[:400] for part in load_digits(return_X_y=True))
     y[::20] = (y[::20] + 5) % 10

@@ -61,6 +61,7 @@ CHECKED, PLAIN = "--dataset_path checked.csv --checked_labels expert", "--datase
 
 
 @pytest.mark.slow
+@pytest.mark.ci_every(2)
 @pytest.mark.parametrize("data", [CHECKED, PLAIN])
 def test_a_run_that_is_pruned_and_corrected_is_checked_once_and_has_one_count(run_command, data, tmp_path, capsys):
     run_command(f"{data} --pruning_algorithm if --train_ratio auto")

@@ -213,7 +213,7 @@ def test_a_machine_with_other_data_is_refused(tmp_path):
     with pytest.raises(ValueError, match="data, files or settings"):
         done(json.dumps(dataclasses.replace(recipe, run="0" * 64).to_json()))
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_centred_scores_are_the_same_with_a_cluster(one_worker, tmp_path):
     flags = *AUDIT, "--methods", "dice", "delete", "--score_formula", "centred"
     here = command.load(prune(tmp_path, *flags) / "audit.json")

@@ -104,6 +104,7 @@ def photos(tmp_path, monkeypatch):
 
 
 @pytest.mark.slow
+@pytest.mark.ci_every(2)
 @pytest.mark.filterwarnings("ignore::UserWarning")
 @pytest.mark.parametrize("model", ["cnn_quick", "resnet18"])
 def test_an_extended_run_keeps_its_augmentation_in_all_its_trainings(model, photos, tmp_path):
@@ -121,6 +122,7 @@ def test_an_extended_run_keeps_its_augmentation_in_all_its_trainings(model, phot
 
 
 @pytest.mark.slow
+@pytest.mark.ci_every(2)
 @pytest.mark.filterwarnings("ignore::UserWarning")
 @pytest.mark.parametrize("command, words", [
     (main, ""), (main_pruned, "--pruning_algorithm random --train_ratio 0.8 0.9"),

@@ -412,7 +412,7 @@ def rest_of(words: str, name: str) -> tuple[str, ...]:
     )
 
 
-@pytest.mark.ci_every(2)
+@pytest.mark.ci_every(3)
 @pytest.mark.fast_cases(1)
 @pytest.mark.parametrize("words", sorted(HARMLESS))
 def test_a_flag_that_is_said_to_do_nothing_does_nothing(words, without, tmp_path):
@@ -449,6 +449,7 @@ def change_idle_flags(config: Config) -> Config:
 
 
 @pytest.mark.slow
+@pytest.mark.ci_every(2)
 @pytest.mark.parametrize("protocol", BUILT_IN)
 def test_no_algorithm_reads_a_flag_that_is_said_to_do_nothing(protocol, tmp_path):
     words = [*SHORT, "--epochs", "3", "--protocol", protocol, *(["--mode", "tree"] if protocol == "relay" else [])]

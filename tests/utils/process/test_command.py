@@ -63,6 +63,7 @@ def test_help_and_mistyped_flags_load_nothing_heavy(typed, code, answer, tmp_pat
 
 
 @pytest.mark.slow
+@pytest.mark.ci_every(2)
 @pytest.mark.parametrize("script", ["main", "main_pruned"])
 def test_an_imported_script_uses_one_thread_and_loads_no_matplotlib(script):
     code = f"import sys, {script}, torch; print(torch.get_num_threads(), 'matplotlib' in sys.modules)"

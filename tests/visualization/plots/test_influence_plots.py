@@ -105,6 +105,7 @@ def test_scores_show_shares_below_zero_and_the_flipped_ones():
 
 
 @pytest.mark.slow
+@pytest.mark.ci_every(2)
 @pytest.mark.parametrize("classes, workers, n, heavy", [(10, 8, 1200, True), (100, 100, 6000, False), (2, 1, 5, True)])
 def test_scores_are_legible_at_every_size(classes, workers, n, heavy):
     rng = RNG(2)

@@ -132,6 +132,7 @@ def assert_legible(figure: Figure) -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.ci_every(2)
 @pytest.mark.parametrize("workers", [1, 8, 64, 1024])
 def test_pictures_are_legible_and_labelled(runs, workers):
     figures = draw_figures(runs[workers])
