@@ -45,6 +45,7 @@ AUTO_BY_CHECKS = "--pruning_algorithm if --train_ratio auto --no-control".split(
 BY_KFAC = "--pruning_algorithm kfac --train_ratio auto --no-control --explain 0 1 --methods kfac".split()
 CONTINUED = "--flip_kind pairs --pruning_algorithm kfac --stage2_from stage1".split()
 CENTRED = "--model mlp --flip_kind pairs --stage2_from stage1 --no-control --pruning_algorithm dice delete".split()
+EARLY = "--pruning_algorithm if dice --train_ratio auto --stage2_from stage1 --stage2_epochs 2 --no-control".split()
 BATCHNORM = "--model tests/released/network.py:build --train_ratio 0.6 --no-control".split()
 CCS = "--pruning_algorithm el2n --selection ccs --train_ratio 0.2 --no-control".split()
 RIDGE = "--model mlp --max_train 200 --protocol ridge --class_weights balanced --stage 1".split()
@@ -198,6 +199,31 @@ def write_judged_images(folder: Path) -> list[str]:
     return f"--model linear --batch_size 8 --checked_labels val --check_with hf:{judge} --wrong_labels relabel".split()
 
 
+def write_bursts(folder: Path) -> list[str]:
+    """Write coloured scenes that count as photographs. Training scenes have three frames. Every fifth is misfiled."""
+    draw, colours = np.random.default_rng(0), ("red", "green", "blue")
+    for scene, part in enumerate(["train"] * 60 + ["val"] * 30 + ["test"] * 15):
+        is_misfiled = part == "train" and scene % 5 == 0
+        class_folder = folder / part / colours[(scene + is_misfiled) % 3]
+        class_folder.mkdir(parents=True, exist_ok=True)
+        blocks = draw.uniform(0, 100, (4, 4, 3)) + 120 * np.eye(3)[scene % 3]
+        for frame in range(3 if part == "train" else 1):
+            image = Image.fromarray((blocks + draw.uniform(0, 30, blocks.shape)).astype(np.uint8))
+            image.resize((16, 16), Image.Resampling.NEAREST).save(class_folder / f"{scene:03d}_{frame}.png")
+    return f"--dataset_path {folder} --model linear --batch_size 8 --epochs 3 --lr 0.001".split()
+
+
+def store_bursts(folder: Path) -> None:
+    """Prune the bursts early, and correct them in another run with a tiny judge."""
+    from tests.networks.test_published_networks import publish
+
+    command = ["main_pruned.py", *COMMON, *write_bursts(folder / "data" / "bursts"), "--results_dir", str(folder)]
+    run([*command, *EARLY, "--run_name", "early"])
+    judge = folder / "data" / "burst_judge"
+    publish(judge, "dinov2")
+    run([*command, "--check_with", f"hf:{judge}", "--wrong_labels", "relabel", "--run_name", "bursts"])
+
+
 def export(folder: Path) -> list[str]:
     """Write parts with longer names as JSON: vectors, lists of labels, two annotators, and rejected labels."""
     folder.mkdir(parents=True)
@@ -263,6 +289,8 @@ def is_known(name: str) -> bool:
         return Path("pruning/stage2/continuation.py").is_file()
     if name in ("centred", "judged"):
         return Path("training/labels/pretrained_judge.py").is_file()
+    if name == "bursts":
+        return Path("training/labels/similar_images.py").is_file()
     if name in ("auto", "ccs"):
         return Path("pruning").is_dir()
     formats = Path("utils/formats.py")  # where the rules were until format 8
@@ -323,6 +351,8 @@ def main() -> None:
     if "judged" in asked or (not asked and is_known("judged")):
         data = folder / "data" / "judged"
         run(["main_pruned.py", *SCORED, *write_judged_images(data), "--dataset_path", str(data), *place, "judged"])
+    if "bursts" in asked or (not asked and is_known("bursts")):
+        store_bursts(folder)
     if "objects" in asked or (not asked and is_known("objects")):
         run(["-m", "tests.released.objects", str(folder / "objects")])
     for name, command in ROOMS.items():
