@@ -51,14 +51,14 @@ RUNS = [
     *(f"2cb8928/{name}" for name in ("digits", "distilled", "table", "series", "pictures")),
     *(f"aee58c9/{name}" for name in ("auto", "ccs", "table")),
     "28be60f/checked", "28be60f/export", "c759a81/groups", "fd09e5d/groups", "fd09e5d/continued",
-    *(f"a5b39e7/{name}" for name in ("centred", "judged", "groups")),
+    *(f"a5b39e7/{name}" for name in ("centred", "judged", "groups")), "0bc5290/early", "0bc5290/bursts",
 ]  # fmt: skip
 # Every run is opened, resumed and asked for predictions. These, of all kinds, are also replayed, scored and drawn.
 # Format 6 has only a run with a network of its own, and a test of its own.
 ONE_OF_EACH_FORMAT = [
     "d28febd/digits", "4877c18/sound", "974456b/text", "23af286/series", "f8c450e/frozen", "5cf48c2/table",
     "5c3ca8e/hub", "88569aa/pictures", "b07667e/ridge", "2cb8928/digits", "aee58c9/auto", "28be60f/export",
-    "c759a81/groups", "fd09e5d/continued", "a5b39e7/centred",
+    "c759a81/groups", "fd09e5d/continued", "a5b39e7/centred", "0bc5290/early",
 ]  # fmt: skip
 KILLED = [name for name in RUNS if len([*(STORED / name / "stage1" / "checkpoints").iterdir()]) > 1]
 
@@ -186,7 +186,7 @@ def test_a_residual_network_is_replayed(copied, tmp_path):
     ("aee58c9/ccs", "stage2_el2n_0.2_ccs"), ("28be60f/checked", "stage2_if_auto"),
     ("28be60f/checked", "stage2_relabel"), ("c759a81/groups", "stage2_kfac_auto"),
     ("fd09e5d/continued", "stage2_kfac_auto_continued"), ("a5b39e7/centred", "stage2_dice_auto_continued"),
-    ("a5b39e7/judged", "stage2_relabel_by_judge"),
+    ("a5b39e7/judged", "stage2_relabel_by_judge"), ("0bc5290/early", "stage2_if_auto_continued_epochs2"),
 ])  # fmt: skip
 def test_a_pruned_run_is_replayed(copied, tmp_path, name, stage):
     run, words = copied(name)
@@ -243,9 +243,11 @@ def test_kfac_gives_the_stored_scores_and_explanation(copied, name):
         assert np.nanmax(row) == pytest.approx(query["helped"][0]["score"], rel=1e-2)
 
 
-@pytest.mark.parametrize("method", ["dice", "delete"])
-def test_the_centred_scores_are_the_stored_ones(copied, method):
-    run, _ = copied("a5b39e7/centred")
+@pytest.mark.parametrize("name, method", [
+    ("a5b39e7/centred", "dice"), ("a5b39e7/centred", "delete"), ("0bc5290/early", "dice"),
+])  # fmt: skip
+def test_the_default_formula_gives_the_stored_scores(copied, name, method):
+    run, _ = copied(name)
     scores = read_scores(run / f"influence/{method}.zarr")["scores"]
     shutil.rmtree(run / "influence")
     np.testing.assert_allclose(dl.open(run).scores(method).dropna(), scores, atol=1e-3 * np.abs(scores).max())
@@ -264,6 +266,28 @@ def test_a_judge_gives_its_stored_verdicts(copied, monkeypatch, has_record):
     assert check_labels.main([run, "--check_with", "hf:tests/released/a5b39e7/data/judge", "--no-plots"]) == 0
     now = pd.read_csv(run / "label_check.csv").set_index("source").sort_index()
     assert (now.suggested != now.label).sum() == 30 and now.suggested.equals(then.suggested)
+
+
+@pytest.mark.slow
+def test_a_judge_gives_bursts_their_stored_probabilities(copied):
+    run, _ = copied("0bc5290/bursts")
+    then = pd.read_csv(run / "label_check.csv").set_index("source").sort_index()
+    shutil.rmtree(run / "influence")
+    (run / "label_check.csv").unlink()
+    assert check_labels.main([run, "--check_with", "hf:tests/released/0bc5290/data/burst_judge", "--no-plots"]) == 0
+    now = pd.read_csv(run / "label_check.csv").set_index("source").sort_index()
+    np.testing.assert_allclose(now.probability, then.probability, atol=0.02)
+
+
+@pytest.mark.slow
+def test_a_brief_label_check_removes_the_stored_samples(copied):
+    run, words = copied("0bc5290/early")
+    stage = "stage2_if_auto_continued_epochs2"
+    for folder in (stage, "influence"):
+        shutil.rmtree(run / folder)
+    flags = "--pruning_algorithm if --train_ratio auto --stage2_from stage1 --stage2_epochs 2 --no-control".split()
+    assert main_pruned.main([*words[2:], "--stage1_dir", str(run), *flags]) == 0
+    torch.testing.assert_close(rows(run / stage), rows(STORED / "0bc5290/early" / stage), rtol=0, atol=1e-5)
 
 
 def test_a_refitted_model_opens_and_predicts(copied):

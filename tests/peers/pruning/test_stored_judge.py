@@ -28,6 +28,10 @@ def team(request, tmp_path):
     return team
 
 
+def test_a_judged_team_is_stored():
+    assert STORED
+
+
 @pytest.mark.slow
 def test_an_owner_gets_its_correction_again_without_the_others(team):
     lines, folder = {}, team.runs[0].path / CORRECTED
