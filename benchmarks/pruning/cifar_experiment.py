@@ -8,13 +8,14 @@ pip install ".[pretrained]". A folder of image files works too, with other image
 Settings can run side by side. Further flags are those of main_pruned.py. Intervals are over the test images.
 A last table compares the seeds of a setting, with intervals over these.
 A method's time is its whole command without controls. IF comes first, and the others reuse its label check.
-An interrupted command gets no time.
+An interrupted command gets no time. The judge's features are cached, so only its first run has its whole time.
 
 Legend: m training samples, t test samples.
 """
 
 from __future__ import annotations
 
+import time
 from collections import defaultdict
 from collections.abc import Iterator
 from pathlib import Path
@@ -205,6 +206,13 @@ def train_on_true_labels(flags: list[str], true_m: np.ndarray) -> Path:
     return train_again(run, Stage2(Origin("relabel", 1.0, "true"), None, labels))[1]
 
 
+def measure_refit(stage1: Stage1) -> tuple[list[int], float]:
+    """Return the predicted test classes of the refitted stage 1, and the processor seconds of the refit."""
+    start = time.process_time()
+    predicted_t = refit_model(stage1.read_finished_run()).predicted_m
+    return predicted_t.tolist(), time.process_time() - start
+
+
 def list_rows(flags: list[str], seconds: dict[str, float | None]) -> Iterator[list[Any]]:
     """Yield a row for each training, for the refits and the judge, and for the time of the controls."""
     stage1 = open_stage1(parse(PruningConfig, flags, ""))
@@ -231,8 +239,8 @@ def list_rows(flags: list[str], seconds: dict[str, float | None]) -> Iterator[li
         accuracy = describe_accuracy(read_sound_predictions(task, run_dir)[1])
         duration = seconds.get(step)
         yield [name, *accuracy, len(kept_ids), int(np.isin(wrong_ids, kept_ids).sum()), duration and round(duration)]
-    refit_t = load_result(stage1.folder, "refit", lambda: refit_model(stage1.read_finished_run()).predicted_m.tolist())
-    yield [REFITTED, *describe_accuracy(np.array(refit_t)), None, None, None]
+    refit_t, refit_seconds = load_result(stage1.folder, "refitted", lambda: measure_refit(stage1))
+    yield [REFITTED, *describe_accuracy(np.array(refit_t)), None, None, round(refit_seconds)]
     if correction:
         refitted = correction["refits"]["stage2"]["test_accuracy"]
         for name, value in ("corrected and refitted", refitted), ("the judge itself", correction["judge_accuracy"]):

@@ -41,6 +41,7 @@ def test_each_training_gets_a_row_and_only_unused_true_labels_validate(tmp_path,
     rows = {row[0]: row[3:] for row in (line[2:-2].split(" | ") for line in table.splitlines()[2:])}
     assert len(rows) == 11 and rows["stage 1"] == ["120", "10", "7"]
     assert rows["IF (triage)"][2] == rows["IF, full retraining"][2] == "7" != rows["DICE (triage)"][2]
+    assert rows[cifar_experiment.REFITTED][2].isdigit()
     assert sorted(path.name for path in tmp_path.glob("images/*/val/cat/*")) == [f"{k}-cat.png" for k in range(60, 80)]
 
     monkeypatch.setattr(cifar_experiment, "time_command", None)
