@@ -445,8 +445,8 @@ DELETE = Method(
 # 3. These are models that every run stores, so nothing is replayed. DICE takes the workers' final models for both
 #    x^t and x^{t+1}, and the last round's W. Delete takes both gradients at the averaged model.
 #
-# Point 2 brings most of the gain if the rate decays (docs/measurements/influence-results.md). Single predictions, real
-# owners and payments keep the published formulas. So does a method whose hops, rounds or checkpoints a flag changes.
+# Point 2 brings most of the gain if the rate decays. Single predictions, real owners and payments keep the
+# published formulas. So does a method whose hops, rounds or checkpoints a flag changes.
 # So does a short training: there the early steps still count, and the published sums predict a retraining better.
 
 # beta. The error swings less than the loss. Subtracting the gradient of the training error instead hides wrong labels.
