@@ -96,6 +96,7 @@ NETWORKS: dict[str, Any] = {  # (outputs, input shape) -> nn.Module: networks/__
     "vgg11": "decentralized.networks.architectures.torchvision_models:vgg11",
     "cnn": "decentralized.networks.architectures.cnn:cnn",
     "cnn_quick": "decentralized.networks.architectures.cnn:cnn_quick",
+    "resnet_quick": "decentralized.networks.architectures.resnet_quick:resnet_quick",
     "cnn_smooth": "decentralized.networks.architectures.cnn:cnn_smooth",
     "cnn_smooth_group": "decentralized.networks.architectures.cnn:cnn_smooth_group",
     "cnn_smooth_direct": "decentralized.networks.architectures.cnn:cnn_smooth_direct",
@@ -167,6 +168,7 @@ SCHEDULERS = {  # (epoch, progress, gamma, milestones) -> factor: utils/schedule
     "multistep": "decentralized.utils.scheduler:multistep",
     "exponential": "decentralized.utils.scheduler:exponential",
     "cosine": "decentralized.utils.scheduler:cosine",
+    "linear": "decentralized.utils.scheduler:linear",
 }
 
 AGGREGATIONS = {  # (target row, rows, weights, own row): workers/robust.py

@@ -35,6 +35,11 @@ def cosine(epoch: float, progress: float, gamma: float, milestones: Sequence[flo
     return 0.5 * (1.0 + math.cos(math.pi * progress))
 
 
+def linear(epoch: float, progress: float, gamma: float, milestones: Sequence[float]) -> float:
+    """A straight line from 1 at the start to 0 at the end."""
+    return 1.0 - progress
+
+
 def learning_rate(
     name: str,
     round_index: int,

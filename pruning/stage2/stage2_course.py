@@ -83,7 +83,7 @@ def choose_epochs(basis: Basis) -> float | None:
 
 
 def fit_schedule(basis: Basis, epochs: float) -> dict[str, Any]:
-    """Return the settings that fit stage 1's schedule into so many epochs. A cosine fits itself."""
+    """Return the settings that fit stage 1's schedule into so many epochs. A cosine or a line fits itself."""
     config = basis.job.config
     scale = epochs / basis.trained_epochs
     planned_epochs = max(end - start for start, end in pairwise([0, *config.restarts, config.epochs]))

@@ -1,4 +1,4 @@
-"""``cnn_quick`` and ``squeezenet_bn``, and the lines that recommend them."""
+"""``cnn_quick``, ``resnet_quick`` and ``squeezenet_bn``, and the lines that recommend them."""
 
 import dataclasses
 
@@ -71,7 +71,7 @@ def test_both_get_the_same_defaults_for_photographs(tmp_path):
         (tmp_path / str(k % 2)).mkdir(exist_ok=True)
         Image.new("RGB", (8, 8), (4 * k, 0, 255 - k)).save(tmp_path / str(k % 2) / f"{k}.png")
     flags = "--dataset_path", str(tmp_path), "--num_workers", "2", "--no-dirichlet"
-    quick, squeezed = (parse(Config, [*flags, "--model", name], "") for name in QUICK_NETWORKS)
+    quick, squeezed = (parse(Config, [*flags, "--model", name], "") for name in ("cnn_quick", "squeezenet_bn"))
     assert dataclasses.replace(quick, model="squeezenet_bn") == squeezed
     assert (squeezed.optimizer, squeezed.worker_weights) == ("nesterov", "samples")
     assert build(squeezed).samples.augmentation == "flip"
@@ -107,6 +107,21 @@ def test_squeezenet_bn_learns_and_is_scored_split_and_exported(tmp_path):
         scores = run.scores(method, **options)
         assert scores.count() == 100 and scores.std() > 0
     assert export.main([str(whole.parent), str(tmp_path / "model.onnx")]) == 0
+
+
+@pytest.mark.slow
+@pytest.mark.filterwarnings("ignore:scores of '.*' may be")
+def test_resnet_quick_is_pruned_continued_scored_and_exported(tmp_path):
+    flags = "--model resnet_quick --engine loop --num_workers 2 --max_train 300 --epochs 2".split()
+    flags += "--flip_labels 0.2 --eval_every 100 --pruning_algorithm if --train_ratio auto --no-control".split()
+    folder = prune(tmp_path, *flags, "--stage2_from", "stage1", "--stage2_epochs", 1)
+    assert load(folder / "comparison.json")["stage2"]["test_accuracy"] > 0.7
+    run = dl.open(folder)
+    assert run.check_labels().attrs["suspects"] > 10
+    for method, options in {"kfac": {}, "dice": {"dice_rounds": 1}, "delete": {"delete_checkpoints": 1}}.items():
+        scores = run.scores(method, **options)
+        assert scores.count() == 300 and scores.std() > 0
+    assert export.main([str(folder), str(tmp_path / "model.onnx")]) == 0
 
 
 def test_a_module_that_was_saved_without_its_deviation_gives_the_same_outputs():

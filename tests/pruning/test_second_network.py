@@ -19,6 +19,10 @@ from tests.command import load, prune
      "--model resnet50 --pretrained"),
     ("--model_B resnet18 --pretrained --trainable head", "", "--model resnet18 --pretrained --trainable head"),
     ("--model_B mlp --lr 0.1 --model_B_settings lr=0.2", "--lr 0.1", "--lr 0.2"),
+    ("--model cnn_quick --model_B resnet_quick", "--model cnn_quick", "--model resnet_quick"),
+    ("--model_A resnet_quick --model_B cnn_quick", "--model resnet_quick", "--model cnn_quick"),
+    ("--model resnet_quick --model_B mlp --scheduler constant", "--model resnet_quick --scheduler constant",
+     "--model mlp --scheduler constant"),
     ("--model cnn_quick --model_B mlp --rules 10", "--model cnn_quick", "--model cnn_quick"),
 ])  # fmt: skip
 def test_each_network_has_the_settings_of_its_own_command(both, first, second):
@@ -26,6 +30,11 @@ def test_each_network_has_the_settings_of_its_own_command(both, first, second):
     for settings, flags in ((vars(config), first), (vars(config) | config.changes_for_model_b, second)):
         alone = vars(parse(Config, flags.split(), ""))
         assert {name: settings[name] for name in OF_A_NETWORK} == {name: alone[name] for name in OF_A_NETWORK}
+
+
+def test_a_shared_schedule_is_not_among_the_settings_of_the_second_network():
+    config = parse(PruningCommand, "--model cnn_quick --model_B mlp --scheduler multistep".split(), "")
+    assert "scheduler" not in config.changes_for_model_b
 
 
 @pytest.mark.slow

@@ -33,6 +33,11 @@ def rates(name, rounds, **settings):
     return [learning_rate(name, r, **settings) for r in range(rounds)]
 
 
+def test_linear_equals_torch():
+    theirs = torch_rates(lambda o: torch_schedulers.LinearLR(o, 1.0, 0.0, total_iters=12), 0.1, 12)
+    assert rates("linear", 12) == pytest.approx(theirs, rel=1e-12)
+
+
 def test_multistep_equals_torch():
     theirs = torch_rates(lambda o: torch_schedulers.MultiStepLR(o, [3, 7], gamma=0.2), 0.1, 12)
     assert rates("multistep", 12, gamma=0.2, milestones=[3, 7]) == pytest.approx(theirs, rel=1e-12)

@@ -41,6 +41,7 @@ SLOW = [n for n in NETWORKS if n.startswith(("resnet", "densenet"))]
 FOR_PICTURES = [n for n in NETWORKS if n not in SLOW and not n.startswith(("lstm", "gru", "transformer", "gpt"))]
 FOR_PICTURES.remove("cnn_quick")  # it has a LayerNorm, and so falls back to the double backward
 FOR_PICTURES.remove("squeezenet_bn")  # likewise
+SLOW.remove("resnet_quick")  # likewise
 
 
 @pytest.mark.slow

@@ -51,8 +51,11 @@ OF_NETWORKS: dict[str, dict[str, Any]] = {  # with which scores predict retraini
     "gpt_smooth": {"optimizer": "adamw", "lr": 0.02, "eps": 0.01},
 }
 SQUEEZENET = {"optimizer": "adamw", "lr": 0.002, "batch_size": 8}  # without BatchNorm it stays near chance under SGD
-QUICK_LENGTH = {"epochs": 10, "batch_size": 16}  # measured in docs/measurements/pruning-results.md
+QUICK_LENGTH: dict[str, Any] = {"epochs": 10, "batch_size": 16}  # measured in docs/measurements/pruning-results.md
 QUICK_SGD = {"optimizer": "nesterov", "lr": 0.5, "momentum": 0.6, "wd": 4e-4}  # more momentum drives workers apart
+# Those of resnet_quick differ, and are measured in docs/measurements/networks-results.md.
+QUICK_RESNET_LENGTH = {"epochs": 10, "batch_size": 32, "scheduler": "linear"}
+QUICK_RESNET_SGD = QUICK_SGD | {"wd": 1e-3}
 TABLE_NETWORKS = ("mlp_table", "mlp_wide")  # they train alike
 TABLE_ADAM = {"optimizer": "adamw", "lr": 0.03, "eps": 0.03}  # of mlp_table; with this eps scores predict retraining
 TABLE_DECAY, TABLE_SGD_RATE = 0.03, 0.005  # of mlp_table, under AdamW and under SGD
@@ -119,7 +122,7 @@ def find_defaults(given: Mapping[str, Any]) -> tuple[dict[str, Any], dict[str, A
     suitable |= OF_NETWORKS.get(resolve_network(scored or model, rules), {})
     suitable |= choose_published_training({**needed, **given, "model": scored or model}, rules)
     if (scored or model) in QUICK_NETWORKS:
-        suitable |= choose_quick_training({**needed, **given})
+        suitable |= choose_quick_training({**needed, **given, "model": scored or model})
     if {**suitable, **needed, **given}.get("trainable") == "lora":  # --lr alone means the usual AdamW
         suitable |= {"optimizer": "adamw"} if "lr" in given else LORA
     flags = {**needed, **given, "model": scored or model}
@@ -170,12 +173,14 @@ def choose_published_training(flags: Mapping[str, Any], rules: Rules) -> dict[st
 
 def choose_quick_training(flags: Mapping[str, Any]) -> dict[str, Any]:
     """Return the defaults of the QUICK_NETWORKS. Their large rate suits only gossip SGD with their own momentum."""
+    is_resnet = flags.get("model") == "resnet_quick"
+    length, sgd = (QUICK_RESNET_LENGTH, QUICK_RESNET_SGD) if is_resnet else (QUICK_LENGTH, QUICK_SGD)
     is_sgd = flags.get("optimizer", "sgd") in ("sgd", "nesterov")
     has_own_momentum = flags.get("momentum", QUICK_SGD["momentum"]) == QUICK_SGD["momentum"]
     is_gossip = flags.get("protocol", "gossip") in ("gossip", "local")
     if is_sgd and has_own_momentum and is_gossip and flags.get("trainable", "all") == "all":
-        return QUICK_LENGTH | QUICK_SGD
-    return QUICK_LENGTH
+        return length | sgd
+    return length
 
 
 def may_use_adam(flags: Mapping[str, Any]) -> bool:

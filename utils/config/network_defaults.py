@@ -36,7 +36,7 @@ FROM_RANDOM_WEIGHTS: dict[str, dict[str, Any]] = {
 }
 RESNETS = ("resnet18", "resnet34", "resnet50")
 GOSSIP_RECIPE = {"batch_size": 16, "worker_weights": "samples"}  # of the RESNETS from random weights
-QUICK_NETWORKS = ("cnn_quick", "squeezenet_bn")  # they train alike
+QUICK_NETWORKS = ("cnn_quick", "squeezenet_bn", "resnet_quick")
 
 
 def is_published(model: str) -> bool:

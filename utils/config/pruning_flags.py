@@ -57,7 +57,7 @@ EXCLUDING = {  # flags that choose another network, optimizer or length: none of
 }  # fmt: skip
 OF_A_NETWORK = (  # the settings that --model_B does not take from stage 1
     "optimizer", "lr", "momentum", "eps", "wd", "batch_size", "epochs", "warmup_step", "worker_weights", "pretrained",
-    "trainable", "image_size", "photo_augment",
+    "trainable", "image_size", "photo_augment", "scheduler",
 )  # fmt: skip
 NOT_IMAGES = {*OF_DATA, "audiofolder"}
 

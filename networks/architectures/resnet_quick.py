@@ -1,0 +1,43 @@
+"""A residual network that learns CIFAR-10 well on a CPU. It is built from the parts of ``cnn_quick``."""
+
+from __future__ import annotations
+
+import math
+
+from torch import nn
+
+from decentralized.networks.architectures.cnn import Block, SmallFeatures, Whitening
+
+WIDTHS = (32, 64, 128)
+FEATURE_DEVIATION = 0.087  # which gives the features the length of cnn_quick's
+
+
+def resnet_quick(num_classes: int, image_shape: tuple[int, int, int]) -> nn.Sequential:
+    """Return a whitening at full resolution, three pooled blocks with a residual one each, and a linear head.
+
+    It is made for grey and colour images of 8 to 64 pixels. The head reads the four quarters of the image.
+    """
+    image_channels, *image_sides = image_shape
+    whitening = Whitening(image_channels, stride=1)
+    channels = whitening.norm.num_features
+    sides = [side - 1 for side in image_sides]
+    blocks = []
+    for width in WIDTHS:
+        is_pooled = min(sides) > 2  # small images keep their quarters, and BatchNorm can train on a single one
+        blocks.append(Block(channels, width, is_pooled))
+        blocks.append(Block(width, width))
+        channels = width
+        if is_pooled:
+            sides = [math.ceil(side / 2) for side in sides]
+
+    quarter_height, quarter_width = (math.ceil(side / 2) for side in sides)
+    head = nn.Linear(4 * channels, num_classes)
+    nn.init.uniform_(head.weight, -0.25, 0.25)  # large enough to pass gradients on from the first step
+    return nn.Sequential(
+        whitening,
+        *blocks,
+        nn.MaxPool2d((quarter_height, quarter_width), ceil_mode=True),
+        nn.Flatten(),
+        SmallFeatures(FEATURE_DEVIATION),
+        head,
+    )
