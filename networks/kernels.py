@@ -7,6 +7,7 @@ PyTorch selects the fastest kernel that it has for a layer. These ones are not u
   derivative.
 - Fused attention draws dropout from the generator of the GPU, and has no second derivative.
 - oneDNN's for recurrent layers (on a CPU) has no derivative in forward mode. Only derivatives avoid it.
+- NNPACK's convolution takes twice as long as PyTorch's own. Builds without oneDNN choose it, as on Apple silicon.
 
 The switches belong to the whole process. On a GPU they are set while the layer concerned runs, so convolutions of the
 same network keep cuDNN; one thread uses a GPU. On a CPU they are set around a whole computation, outside its threads.
@@ -29,6 +30,11 @@ from torch.nn.attention import SDPBackend, sdpa_kernel
 def attention_without_fused_kernels() -> AbstractContextManager[Any]:
     """Compute attention by matrix products and a softmax."""
     return sdpa_kernel(SDPBackend.MATH)
+
+
+def avoid_nnpack() -> AbstractContextManager[Any]:
+    """Compute convolutions by PyTorch's own kernel where oneDNN is missing."""
+    return torch.backends.nnpack.flags(enabled=False)
 
 
 @contextmanager

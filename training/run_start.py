@@ -17,6 +17,7 @@ from decentralized.training.core.prepared_job import Job
 from decentralized.training.core.validation_set import say_unused_fraction
 from decentralized.training.setup.adaptation import describe_adaptation
 from decentralized.training.setup.build import describe
+from decentralized.training.setup.mixed_precision import suggest_amp
 from decentralized.training.setup.stage_plan import in_words
 from decentralized.training.storage.described_columns import say_columns, write_columns
 from decentralized.training.storage.listed_copies import list_data_notes, say_copy_groups, write_copies
@@ -86,6 +87,8 @@ def introduce_run(job: Job, rounds: int, run_dir: Path) -> None:
         say_columns(job)
         announce_mirroring(job)
         suggest_augmentation(job)
+        if RunFolder(run_dir).is_stage1 and (amp_line := suggest_amp(job, estimate_hours(job, rounds))):
+            say_once(amp_line)
     for note in job.dataset.skipped:
         say_once(f"left out: {note}")
     for note in list_data_notes(job):
@@ -113,22 +116,28 @@ def suggest_augmentation(job: Job) -> None:
         say_once("colour images from arrays are not augmented: photographs gain from --augment flip")
 
 
+def estimate_hours(job: Job, rounds: int) -> float:
+    """Return roughly how long a convolutional network trains on this CPU in float32."""
+    config = job.config
+    epochs = config.epochs * min(1, (config.max_rounds or rounds) / rounds)
+    products = 3 * epochs * int(job.whole_N.sum()) * job.sample_products  # a step costs three forward passes
+    return products / min(job.execution.threads, config.num_workers) / PRODUCTS_AN_HOUR
+
+
 def describe_slow_training(job: Job, rounds: int) -> str | None:
     """Return that a network for images will train for an hour or more on this CPU, or None."""
     config = job.config
     if job.execution.device != "cpu" or len(job.samples.shape) != 3 or config.model == "cnn_quick":
         return None
-    epochs = config.epochs * min(1, (config.max_rounds or rounds) / rounds)
-    products = 3 * epochs * int(job.whole_N.sum()) * job.sample_products  # a step costs three forward passes
-    threads = min(job.execution.threads, config.num_workers)
-    hours = products / threads / PRODUCTS_AN_HOUR
+    hours = estimate_hours(job, rounds)
     if hours < 1:
         return None
+    cores = count_noun(min(job.execution.threads, config.num_workers), "CPU core")
+    duration = f"one training of {config.model} takes roughly {count_noun(round(hours), 'hour')} on {cores}"
     flags = "--model cnn_quick" if max(job.samples.shape[1:]) <= 64 else "--model cnn_quick --image_size 64"
-    return (
-        f"one training of {config.model} takes roughly {count_noun(round(hours), 'hour')} on "
-        f"{count_noun(threads, 'CPU core')}: {flags} is made for a CPU, and learns CIFAR-10 in minutes"
-    )
+    if config.model == "resnet_quick":
+        return f"{duration}: {flags} is faster, and less accurate"
+    return f"{duration}: {flags} is made for a CPU, and learns CIFAR-10 in minutes"
 
 
 def warn_of_exposed_workers(job: Job) -> None:

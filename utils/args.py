@@ -77,8 +77,8 @@ class SampleFlags:
     )
     photo_augment: str | None = flag(
         None, help="what --augment auto means for colour photographs. A run keeps its choice (default: 'flip' for "
-        f"fine-tuning, and below {FEWEST_EPOCHS_WITH_CROPS} epochs for cnn_quick, squeezenet_bn and ResNets with their "
-        "own recipe; otherwise 'crop_flip')", choices=("flip", "crop_flip"),
+        f"fine-tuning, and below {FEWEST_EPOCHS_WITH_CROPS} epochs for cnn_quick, resnet_quick, squeezenet_bn and "
+        "ResNets with their own recipe; otherwise 'crop_flip')", choices=("flip", "crop_flip"),
         when=When(lambda c: may_augment_photos(vars(c)), "it applies where --augment auto augments photographs"),
     )
     scale: bool = flag(
@@ -313,7 +313,7 @@ class ScheduleFlags:
         check=LEARNING, common=True,
     )
     scheduler: str = flag(
-        "cosine", help="learning rate schedule. 'cosine' falls smoothly to 0. 'multistep' multiplies the rate by "
+        "cosine", help="learning rate schedule. 'cosine' and 'linear' fall to 0. 'multistep' multiplies the rate by "
         "--gamma at each of the --milestones, and 'exponential' does so after every epoch", choices=registry.SCHEDULERS,
         common=True,
     )
@@ -417,6 +417,11 @@ class Config(
     def rules_in_force(self) -> Rules:
         """Return the behaviour of the format that ``--rules`` names, or of the current format."""
         return Rules(self.rules or FORMAT)
+
+    @property
+    def has_mixed_passes(self) -> bool:
+        """Return whether frozen networks and the final model compute their features in bfloat16."""
+        return self.amp and self.dtype == "float32" and self.rules_in_force.has_mixed_passes
 
     @property
     def may_have_idle_workers(self) -> bool:

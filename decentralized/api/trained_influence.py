@@ -29,6 +29,7 @@ from decentralized.api.modules.sample_losses import Positions, match_tokens
 from decentralized.api.modules.scoring_mode import enter_evaluation, expose_layers, lend_statistics
 from decentralized.attribution import kfac
 from decentralized.attribution.kfac import Batches, Resources, compute_influence, count_ticks
+from decentralized.networks.kernels import avoid_nnpack
 from decentralized.networks.trial_pass import MIXED, RANDOM_OUTPUTS, are_apart, warn_of_mixed_samples
 from decentralized.training.core.free_memory import limit_to_device
 from decentralized.utils.errors import UsageError
@@ -72,7 +73,7 @@ def influence(
         def predict(positions_B: Tensor) -> Tensor:
             return network(network.read_batch(train_stream, positions_B)[0])
 
-        with lend_statistics(model, predict, draw_batches(len(train_stream.names))):
+        with avoid_nnpack(), lend_statistics(model, predict, draw_batches(len(train_stream.names))):
             scores_Qn = score_streams(network, train_stream, query_stream, loss, memory_gb * 1e9, quiet)
     if empty_rows := int(scores_Qn.eq(0).all(1).sum()):
         empty = count_noun(empty_rows, "query", "queries")

@@ -34,9 +34,10 @@ def make_cache_key(
     device: torch.device,
     is_unpadded: bool = False,
     has_lone_long_texts: bool = False,
+    is_mixed: bool = False,
 ) -> str:
     """Return the key of the features that a network computes of these samples. Devices round differently, so each kind
-    has its own, and so have texts without padding."""
+    has its own, and so have texts without padding and features in bfloat16."""
     tensors = {f"network {name}": tensor for name, tensor in (*body.named_parameters(), *body.named_buffers())}
     for name, part in parts.items():
         tensors |= {f"{name} {key}": getattr(part, key) for key in ("inputs_n", "mean_C", "std_C")}
@@ -44,6 +45,8 @@ def make_cache_key(
     facts = [digest_tensors(tensors), layers, device.type]
     if is_unpadded:
         facts.append("unpadded, long texts alone" if has_lone_long_texts else "unpadded")
+    if is_mixed:
+        facts.append("bfloat16")
     return digest_json(facts)
 
 

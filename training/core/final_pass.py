@@ -19,7 +19,7 @@ from decentralized.networks.kernels import avoid_fused_attention
 from decentralized.training.core.prepared_job import Job
 from decentralized.utils.digest import digest_tensors
 from decentralized.utils.errors import UsageError
-from decentralized.utils.process.devices import halve_until_fit, send
+from decentralized.utils.process.devices import halve_until_fit, mix_precision, send, suspend_autocast
 from decentralized.workers.derivatives import piece_size
 
 KEPT_PASSES = "passes of the final model"
@@ -62,26 +62,43 @@ def load_pass(
 
 
 def compute_pass(job: Job, network: nn.Module, samples: Samples, ids_m: Tensor, has_features: bool = True) -> Pass:
-    """Return the inputs of a model's last linear layer on the CPU, and its outputs on its device."""
+    """Return the inputs of a model's last linear layer on the CPU, and its outputs on its device.
+
+    Under ``--amp`` the layers before the last one compute in bfloat16. Both results are in float32."""
+    is_mixed = job.config.has_mixed_passes and job.frozen is None
     seen = threading.local()  # threads share the network
-    hook: contextlib.AbstractContextManager[object] = contextlib.nullcontext()
+    hooks = contextlib.ExitStack()
     with contextlib.suppress(UsageError):
-        hook = head(network).register_forward_pre_hook(lambda _, inputs: setattr(seen, "inputs", inputs[0].detach()))
+        layer = head(network)
+        hooks.push(layer.register_forward_pre_hook(lambda _, inputs: setattr(seen, "inputs", inputs[0].detach())))
+        if is_mixed:
+            hooks.push(layer.register_forward_hook(repeat_in_float32, prepend=True))
 
     @torch.no_grad()
     def pass_piece(ids_b: Tensor) -> Pass:
         seen.inputs = None
-        outputs_bC = network(samples.plain(ids_b)[0]).detach()  # it may switch gradients on itself
-        return Pass(seen.inputs.cpu() if has_features and seen.inputs is not None else None, outputs_bC)
+        inputs_b = samples.plain(ids_b)[0]
+        with mix_precision(inputs_b.device, is_mixed):
+            outputs_bC = network(inputs_b).detach()  # it may switch gradients on itself
+        features_bF = seen.inputs.cpu() if has_features and seen.inputs is not None else None
+        if is_mixed:
+            return Pass(None if features_bF is None else features_bF.float(), outputs_bC.float())
+        return Pass(features_bF, outputs_bC)
 
     ids_m = send(ids_m, samples.targets_n.device)
-    with hook, avoid_fused_attention():
+    with hooks, avoid_fused_attention():
         pieces = halve_until_fit(
             lambda size: job.engine.map(pass_piece, ids_m.split(size)), piece_size(samples, network)
         )
     features, outputs = zip(*pieces, strict=True)
     has_features = all(piece is not None and piece.shape[1:] == features[0].shape[1:] for piece in features)
     return Pass(torch.cat(features) if has_features else None, torch.cat(outputs))
+
+
+def repeat_in_float32(layer: nn.Module, inputs: tuple[Tensor, ...], _: Tensor) -> Tensor:
+    """Return the outputs of a layer without autocast. IF and the refit need outputs that follow from the features."""
+    with suspend_autocast():
+        return layer.forward(inputs[0].float())
 
 
 def attach_network(job: Job, model_D: Tensor) -> nn.Module:

@@ -28,6 +28,7 @@ from decentralized.networks.pretrained import is_counter
 from decentralized.training.core.feature_cache import make_cache_key, read_features, write_features
 from decentralized.training.core.text_batches import choose_batch_size, find_ignored_padding, measure_lengths
 from decentralized.utils.errors import UsageError, in_short
+from decentralized.utils.process.devices import mix_precision
 from decentralized.utils.process.machine import cores, memory
 from decentralized.utils.process.progress import bar
 from decentralized.utils.stored.formats import FORMAT, Rules
@@ -50,6 +51,7 @@ class FrozenNetwork:
     is_one_by_one: each sample passes through the network alone, so that no other can change a bit of its features
     padding: the token that is cut from the end of each text; None where samples keep their shape
     has_lone_long_texts: a text goes alone from 64 tokens on; up to format 13, from 144 on
+    is_mixed: it computes in bfloat16 (``--amp``)
     """
 
     body: nn.Module
@@ -61,6 +63,7 @@ class FrozenNetwork:
     is_one_by_one: bool = False
     padding: int | None = None
     has_lone_long_texts: bool = False
+    is_mixed: bool = False
 
     def split_batches(self, samples: Samples, ids_m: Tensor) -> list[Tensor]:
         """Return the ids of each batch. They keep their order, except that texts without padding go by length."""
@@ -88,7 +91,8 @@ class FrozenNetwork:
             inputs_b = samples.plain(ids_b)[0]
             if length is not None:
                 inputs_b = inputs_b[:, :length]
-            return body(inputs_b.to(self.device)).float().cpu()
+            with mix_precision(self.device, self.is_mixed):
+                return body(inputs_b.to(self.device)).float().cpu()
 
         def compute_batch(ids_b: Tensor) -> Tensor:
             size = BATCH
@@ -139,6 +143,7 @@ def freeze_network(
     device: torch.device | None = None,
     rules: int = FORMAT,
     measure: Callable[[Tensor], tuple[Tensor, Tensor]] | None = None,
+    is_mixed: bool = False,
 ) -> tuple[FrozenNetwork, FeatureSamples, FeatureSamples]:
     """Return the frozen part of a network, and the features of the ``used_ids`` and of the test samples in the place of
     the samples. ``device``: that of the run. ``measure``: what finds their mean and deviation, if not these samples
@@ -148,6 +153,7 @@ def freeze_network(
         warnings.warn("--trainable head computes features once, so it does not augment samples", stacklevel=2)
         samples = dataclasses.replace(samples, augmentation="none")
     frozen, parts = cut_network(model, samples), {"train": samples, "test": test_samples}
+    frozen.is_mixed = is_mixed
     if device is not None and device.type == "cuda" and Rules(rules).has_published_use:
         frozen.device = device
     if Rules(rules).has_unpadded_texts:
@@ -209,7 +215,7 @@ def collect_features(
     if 4 * count * F > SHARE_OF_MEMORY * memory():
         raise UsageError(f"{F:,} features of {count:,} samples do not fit into the memory: use a smaller network.")
     is_unpadded = frozen.padding is not None
-    key = make_cache_key(frozen.body, parts, frozen.device, is_unpadded, frozen.has_lone_long_texts)
+    key = make_cache_key(frozen.body, parts, frozen.device, is_unpadded, frozen.has_lone_long_texts, frozen.is_mixed)
     distributed.check_same_on_all_ranks({"frozen": key}, "frozen parts of the network")
     is_kept = distributed.rank() == 0
     features = read_features(key, probes_pF) if is_kept else None

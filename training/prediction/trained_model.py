@@ -16,7 +16,7 @@ from torch import Tensor, nn
 from decentralized.data.core.kinds import SampleKind, describe_samples
 from decentralized.data.tasks.task import Task
 from decentralized.networks import read_trained
-from decentralized.networks.kernels import avoid_fused_attention
+from decentralized.networks.kernels import avoid_fused_attention, avoid_nnpack
 from decentralized.training.core.meaning import Meaning, read_meaning
 from decentralized.training.prediction.legacy import add_image_size, notes_of_run
 from decentralized.utils.errors import UsageError
@@ -73,7 +73,7 @@ class TrainedModel:
         inputs = samples.check(inputs)
         if not len(inputs):
             return torch.empty(0, *self.task.output_shape(self.input_shape))
-        with avoid_fused_attention():
+        with avoid_fused_attention(), avoid_nnpack():
             parts = (samples.normalize(part, self.mean_C, self.std_C) for part in inputs.split(BATCH))
             return torch.cat([self.network(part) for part in parts])
 

@@ -43,6 +43,8 @@ def configure_torch(config: Config) -> None:
     make_cudnn_deterministic()
     undo_at_end(partial(torch.backends.mha.set_fastpath_enabled, torch.backends.mha.get_fastpath_enabled()))
     torch.backends.mha.set_fastpath_enabled(False)  # attention's kernel for evaluation has no derivative
+    (had_nnpack,) = torch.backends.nnpack.set_flags(not config.rules_in_force.has_no_nnpack)  # see networks/kernels.py
+    undo_at_end(partial(torch.backends.nnpack.set_flags, had_nnpack))
 
 
 def find_device(name: str) -> torch.device:
@@ -209,6 +211,7 @@ def make_engine(config: Config, model: nn.Module, execution: Execution, may_pad_
         autocast_of(config), execution.batch_parts, may_pad_rows,
     )  # fmt: skip
     engine.may_fall_back = config.engine == "auto" and not config.ledger
+    engine.has_cast_cache = not execution.rules.has_uncached_casts
     if engine.batched or config.dp_noise is not None:  # fused attention cannot be batched
         undo_at_end(partial(torch.backends.cuda.enable_flash_sdp, torch.backends.cuda.flash_sdp_enabled()))
         torch.backends.cuda.enable_flash_sdp(False)
@@ -225,5 +228,6 @@ def make_optimizer(config: Config) -> Optimizer:
 
 
 def autocast_of(config: Config) -> torch.dtype | None:
-    """Return the dtype of mixed precision."""
-    return torch.bfloat16 if config.amp else None
+    """Return the dtype of the workers' mixed precision. A last layer alone is faster without it."""
+    is_last_layer_alone = config.trainable == "head" and config.has_mixed_passes
+    return torch.bfloat16 if config.amp and not is_last_layer_alone else None

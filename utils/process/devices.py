@@ -60,6 +60,11 @@ def list_autocasts() -> dict[str, torch.dtype]:
     return {kind: torch.get_autocast_dtype(kind) for kind in kinds}
 
 
+def mix_precision(device: torch.device, is_mixed: bool) -> contextlib.AbstractContextManager[object]:
+    """Return a block that computes in bfloat16 if ``is_mixed``. Each thread must enter its own."""
+    return torch.autocast(device.type, torch.bfloat16, cache_enabled=False) if is_mixed else contextlib.nullcontext()
+
+
 @contextlib.contextmanager
 def suspend_autocast() -> Iterator[None]:
     """Compute in the tensors' own precision within the block."""

@@ -18,6 +18,7 @@
     15 (commit fd09e5d)
     16 (commit a5b39e7)
     17 (commit 0bc5290)
+    18 (not released yet)
 
 What an older version stored opens in every later one, and a run continues by the rules that it began with
 (``Execution.rules``), as does its replay. :class:`Rules` says from which format on a rule holds, and other files ask
@@ -33,7 +34,7 @@ from typing import Any
 
 from decentralized.utils.errors import UsageError
 
-FORMAT = 17
+FORMAT = 18
 
 
 class Since:
@@ -386,6 +387,13 @@ class Rules(int):
     has_joint_counts = Since(17)
     # a team draws its random control as a simulation does; before, each owner drew as many samples as it kept
     has_shared_control = Since(17)
+
+    # --amp covers frozen networks and the pass of the final model, but no lone last layer; before, only the workers
+    has_mixed_passes = Since(18)
+    # under --amp, each use of a weight has its own cast; before, threads shared a cache, and rounded by their timing
+    has_uncached_casts = Since(18)
+    # without oneDNN, as on Apple silicon, convolutions take PyTorch's own kernel; before, the slower one of NNPACK
+    has_no_nnpack = Since(18)
 
 
 def record_rules(rules: int) -> dict[str, int]:

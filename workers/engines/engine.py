@@ -85,6 +85,7 @@ class Engine:
     _constants_like: dict[tuple[torch.device, torch.dtype], dict[str, Tensor]] = field(default_factory=dict, repr=False)
     may_fall_back: bool = False  # a graph that fails gives way to the loop
     has_fallen_back: bool = False
+    has_cast_cache: bool = False  # up to format 17
 
     def __post_init__(self) -> None:
         if self.name not in ENGINES[2:]:
@@ -198,7 +199,9 @@ class Engine:
         """The autocast region of mixed precision, or nothing."""
         if self.autocast is None:
             return contextlib.nullcontext()
-        return torch.autocast(device_type, dtype=self.autocast)
+        # All threads share the cache of casts, and each empties it. So their timing would decide in which precision
+        # the gradients of a reused weight add up.
+        return torch.autocast(device_type, dtype=self.autocast, cache_enabled=self.has_cast_cache)
 
     def views(self, entries: Sequence[Entry], rows_nD: Tensor) -> list[Tensor]:
         """These tensors of a chunk's rows, as views: [n, *shape], or [*shape] where a chunk is one worker. Rows of
