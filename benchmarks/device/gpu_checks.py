@@ -39,7 +39,7 @@ from decentralized.benchmarks.scores.influence_probes import Case, scored_run
 from decentralized.benchmarks.speed.bars import CERTIFICATE
 from decentralized.benchmarks.speed.training import measure_row
 from decentralized.benchmarks.speed.training_probes import BATCH, Setting, bare_loop, build_model, fleet_rounds
-from decentralized.utils.stored.run_files import read_metrics
+from decentralized.utils.stored.run_files import read_metrics, read_result
 from decentralized.workers.engines.row_layout import RowLayout
 from decentralized.workers.engines.step_graph import GRAPHED_ROWS
 
@@ -115,6 +115,20 @@ def pair_figure(what: str, answers: dict[str, dict[str, Any]]) -> dict[str, Any]
     worst = torch.tensor([a["distance"] for a in answers.values()], dtype=torch.float64).max().item()
     same = [data for data, answer in answers.items() if answer["same_bits"]]
     return figure(what, worst, "distance", data=list(answers), same_bits=same)
+
+
+def compare_precisions(task: Task) -> Figures:
+    """Compare a short training under --amp with the same one in float32."""
+    size = "--num_workers 2 --max_train 300 --epochs 3" if task.quick else "--num_workers 4 --epochs 5"
+    flags = f"--model resnet_quick {size} --partition iid --no-tf32 --no-compare_alone --no-plots --quiet".split()
+    command = [sys.executable, "main.py", *flags, "--device", task.device, "--results_dir", str(task.folder)]
+    finish(task, [*command, "--run_name", "float32"])
+    finish(task, [*command, "--run_name", "amp", "--amp"])
+    plain, mixed = (read_result(task.folder / name / "stage1") for name in ("float32", "amp"))
+    for metric in ("accuracy", "loss"):
+        values = {"float32": plain[f"test_{metric}"], "amp": mixed[f"test_{metric}"]}
+        difference = abs(values["amp"] - values["float32"])
+        yield figure(f"test {metric} under --amp against float32", difference, f"amp_{metric}", **values)
 
 
 # ---- 2. synchronizations -------------------------------------------------------------------------------------
@@ -312,6 +326,7 @@ CHECKS = [
     Check("correctness-mlp", partial(correctness, network="mlp"), 120, on_cpu=True),
     Check("correctness-cnn", partial(correctness, network="cnn"), 120, on_cpu=True),
     Check("correctness-batchnorm", partial(correctness, network="batchnorm"), 120, on_cpu=True),
+    Check("correctness-amp", compare_precisions, 120, on_cpu=True),
     Check("synchronizations", waiting, 60),
     Check("speed-resnet18", partial(against_one_model, amp=False), 75),
     Check("speed-resnet18-bf16", partial(against_one_model, amp=True), 75),
