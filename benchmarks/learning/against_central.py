@@ -5,7 +5,7 @@
 
 With --pretrained, the baseline is logistic regression on the frozen features of images of the same size. The validation
 samples choose its penalty. Otherwise it is a plain PyTorch loop with the same start, optimizer, rates, augmentation,
-total batch and steps. Further flags are those of main.py, and a finished run of them is reused.
+precision, total batch and steps. Further flags are those of main.py, and a finished run of them is reused.
 """
 
 from __future__ import annotations
@@ -79,7 +79,9 @@ def train_centrally(job: Job) -> np.ndarray:
         images, labels_B = job.samples.training(ids_B, keys_B)
         optimizer.param_groups[0]["lr"] = job.learning_rate(step, job.total_steps)
         optimizer.zero_grad()
-        nn.functional.cross_entropy(network(images), labels_B).backward()
+        with job.engine.precision(images.device.type):
+            outputs_BC = network(images)
+        nn.functional.cross_entropy(outputs_BC.to(images.dtype), labels_B).backward()
         optimizer.step()
     return apply_network(network, job.test_samples).argmax(1)
 

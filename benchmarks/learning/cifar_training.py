@@ -30,6 +30,7 @@ class Training(NamedTuple):
     flags: str
     images: int = 5000
     dataset: str = "cifar10"  # or cifar100, or folder for CIFAR-10 as files
+    validation_images: int = VALIDATION_IMAGES
 
 
 class Accuracies(NamedTuple):
@@ -42,7 +43,7 @@ class Accuracies(NamedTuple):
 
 def load_training(cifar: str, results: Path, training: Training) -> Accuracies:
     """Return the stored result of a training, or train."""
-    name = digest_json([sorted(map(str.strip, training.flags.split("--"))), training.images, training.dataset])[:12]
+    name = digest_json([sorted(map(str.strip, training.flags.split("--"))), *training[1:]])[:12]
     return Accuracies(*load_result(results, name, partial(train_once, cifar, results, name, training)))
 
 
@@ -68,7 +69,7 @@ def offer_images(cifar: str, results: Path, training: Training) -> list[str]:
         folder = write_images(cifar, results / f"images{training.images}", "clean", training.images, TEST_IMAGES)
         return ["--dataset_path", str(folder)]
     subset = f"{training.dataset}_clean"
-    register_images(cifar, subset, range(training.images), range(TEST_IMAGES), VALIDATION_IMAGES)
+    register_images(cifar, subset, range(training.images), range(TEST_IMAGES), training.validation_images)
     DATASETS[training.dataset] = DATASETS[subset]
     unused_path = results / f"{subset}{training.images}"  # by which a command tells the subsets apart
     return ["--dataset_name", training.dataset, "--dataset_path", str(unused_path)]

@@ -1,0 +1,133 @@
+"""Measure resnet_quick on CIFAR's original images. The same command continues.
+
+    python -m benchmarks.learning.quick_resnet --cifar FOLDER             whole commands, on the test images
+    python -m benchmarks.learning.quick_resnet --cifar FOLDER --choose    candidate defaults, on validation images
+
+Trainings can run side by side. A time is the processor time of main.py on one thread, with its evaluations and figures.
+"central" is a plain PyTorch loop with the same network, steps, precision and total batch.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager
+from functools import partial
+from pathlib import Path
+from statistics import fmean
+from unittest import mock
+
+from decentralized import main as training_command
+from decentralized.benchmarks.cifar_arrays import VAL_FRACTION, register_archives, register_images
+from decentralized.benchmarks.harness import OwnOptions, Report, benchmark, option
+from decentralized.benchmarks.learning.cifar_training import Training, load_training
+from decentralized.benchmarks.learning.from_random_weights import train_one_model
+from decentralized.benchmarks.learning.photo_defaults import CHOOSING_SEEDS, spell_settings
+from decentralized.benchmarks.stored_results import load_result
+from decentralized.benchmarks.tables import Table
+from decentralized.utils.args import Config
+from decentralized.utils.config.parser import parse
+from decentralized.utils.errors import UsageError
+from decentralized.utils.registry import DATASETS
+from decentralized.utils.stored.folder_reader import RunFolder
+from decentralized.utils.stored.run_files import read_result
+
+SEEDS = (101, 102, 103)  # which have chosen nothing
+BESIDE_CNN = {"ring": "", "skewed": "--alpha 0.1", "all": "--mode all", "cifar100": ""}
+TRAININGS = {
+    **{f"seed{seed}": f"--model resnet_quick --seed {seed}" for seed in SEEDS},
+    "long": f"--model resnet_quick --epochs 30 --seed {SEEDS[0]}",
+    "central": f"--model resnet_quick --seed {SEEDS[0]}",
+    **{name: f"--model resnet_quick {flags} --seed {SEEDS[0]}" for name, flags in BESIDE_CNN.items() if name != "ring"},
+    **{f"cnn_{name}": f"--model cnn_quick {flags} --seed {SEEDS[0]}" for name, flags in BESIDE_CNN.items()},
+}
+CIFAR100_IMAGES, CIFAR100_TESTS = 11_500, 2000
+
+START = {
+    "optimizer": "nesterov", "lr": 0.5, "momentum": 0.6, "wd": 0.001, "batch_size": 32, "scheduler": "cosine",
+    "augment": "flip",
+}  # fmt: skip
+LINEAR: dict[str, object] = {"scheduler": "linear"}
+CANDIDATES: tuple[dict[str, object], ...] = (  # what each changes
+    {},
+    LINEAR,
+    LINEAR | {"wd": 0.004},
+    LINEAR | {"lr": 0.9},
+    LINEAR | {"batch_size": 16, "wd": 0.002},
+)
+CHOOSING_IMAGES, CHOOSING_EPOCHS, VALIDATION_IMAGES = 20_000, 4, 5000
+
+
+class Options(OwnOptions):
+    cifar: str = option("", "folder with cifar10.npz and cifar100.npz (benchmarks/cifar_arrays.py)")
+    trainings: tuple[str, ...] = option(tuple(TRAININGS), "what to measure", names=TRAININGS)
+    choose: bool = option(False, "compare the candidates for the defaults instead")
+    amp: bool = option(False, "train in bfloat16")
+    results_dir: str = option("results/benchmarks/quick_resnet", "where the trainings and the results are stored")
+
+
+@benchmark(Options, __doc__)
+def main(options: Options) -> Report:
+    """Measure what is missing, and print all results."""
+    if not Path(options.cifar, "cifar10.npz").is_file():
+        raise UsageError("--cifar must be a folder with cifar10.npz.")
+    if options.choose:
+        yield from compare_candidates(options)
+        return
+    yield Table(["training", "test accuracy", "processor minutes"])
+    for name in options.trainings:
+        run_name = f"{name}-amp" if options.amp else name
+        measure = partial(measure_training, options, name, run_name)
+        accuracy, seconds = load_result(Path(options.results_dir), run_name, measure)
+        yield [name, f"{100 * accuracy:.2f}", f"{seconds / 60:.1f}"]
+
+
+def compare_candidates(options: Options) -> Report:
+    """Yield the validation accuracy of each candidate. A seed gives all of them the same partition."""
+    yield Table([f"changes to {spell_settings(START)}", *(f"seed {seed}" for seed in CHOOSING_SEEDS), "seconds"])
+    for changes in CANDIDATES:
+        flags = f"--model resnet_quick --epochs {CHOOSING_EPOCHS} {spell_settings(START | changes)}"
+        if options.amp:
+            flags += " --amp"
+        runs = []
+        for seed in CHOOSING_SEEDS:
+            training = Training(f"{flags} --seed {seed}", CHOOSING_IMAGES, validation_images=VALIDATION_IMAGES)
+            runs.append(load_training(options.cifar, Path(options.results_dir), training))
+        accuracies = [f"{100 * run.validation:.1f}" for run in runs]
+        yield [spell_settings(changes) or "none", *accuracies, round(fmean(run.seconds for run in runs))]
+
+
+def measure_training(options: Options, name: str, run_name: str) -> tuple[float, float]:
+    """Return the test accuracy of a training, and its processor seconds."""
+    words = f"{TRAININGS[name]} --threads 1 --overwrite --quiet".split()
+    words += ["--results_dir", options.results_dir, "--run_name", run_name]
+    if options.amp:
+        words.append("--amp")
+    with offer_images(options.cifar, is_cifar100=name.endswith("cifar100")) as data_flags:
+        words += data_flags
+        start = time.process_time()
+        if name == "central":
+            return train_one_model(parse(Config, words, "")), time.process_time() - start
+        if training_command.main(words):
+            raise UsageError(f"the training {name} has failed.")
+        seconds = time.process_time() - start
+    stage1 = RunFolder(Path(options.results_dir, run_name)).stage1
+    return read_result(stage1.path)["test_accuracy"], seconds
+
+
+@contextmanager
+def offer_images(cifar: str, is_cifar100: bool) -> Iterator[list[str]]:
+    """Yield the flags that read the images under the name of the published data set."""
+    if not is_cifar100:
+        with register_archives():
+            archive = str(Path(cifar, "cifar10.npz"))
+            yield ["--dataset_name", "cifar10", "--val_fraction", str(VAL_FRACTION), "--dataset_path", archive]
+        return
+    with mock.patch.dict(DATASETS):
+        register_images(cifar, "cifar100_clean", range(CIFAR100_IMAGES), range(CIFAR100_TESTS))
+        DATASETS["cifar100"] = DATASETS["cifar100_clean"]
+        yield ["--dataset_name", "cifar100", "--dataset_path", cifar]
+
+
+if __name__ == "__main__":
+    raise SystemExit(main())
