@@ -17,7 +17,7 @@ from decentralized.training.core.prepared_job import Job
 from decentralized.training.core.validation_set import say_unused_fraction
 from decentralized.training.setup.adaptation import describe_adaptation
 from decentralized.training.setup.build import describe
-from decentralized.training.setup.mixed_precision import suggest_amp
+from decentralized.training.setup.mixed_precision import estimate_time_factor, suggest_amp
 from decentralized.training.setup.stage_plan import in_words
 from decentralized.training.storage.described_columns import say_columns, write_columns
 from decentralized.training.storage.listed_copies import list_data_notes, say_copy_groups, write_copies
@@ -117,11 +117,12 @@ def suggest_augmentation(job: Job) -> None:
 
 
 def estimate_hours(job: Job, rounds: int) -> float:
-    """Return roughly how long a convolutional network trains on this CPU in float32."""
+    """Return roughly how long a convolutional network trains on this CPU."""
     config = job.config
     epochs = config.epochs * min(1, (config.max_rounds or rounds) / rounds)
     products = 3 * epochs * int(job.whole_N.sum()) * job.sample_products  # a step costs three forward passes
-    return products / min(job.execution.threads, config.num_workers) / PRODUCTS_AN_HOUR
+    threads = min(job.execution.threads, config.num_workers)
+    return estimate_time_factor(job) * products / threads / PRODUCTS_AN_HOUR
 
 
 def describe_slow_training(job: Job, rounds: int) -> str | None:

@@ -419,9 +419,9 @@ class Config(
         return Rules(self.rules or FORMAT)
 
     @property
-    def has_mixed_passes(self) -> bool:
+    def has_bfloat16_features(self) -> bool:
         """Return whether frozen networks and the final model compute their features in bfloat16."""
-        return self.amp and self.dtype == "float32" and self.rules_in_force.has_mixed_passes
+        return self.amp and self.dtype == "float32" and self.rules_in_force.has_amp_for_features
 
     @property
     def may_have_idle_workers(self) -> bool:

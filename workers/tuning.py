@@ -126,6 +126,11 @@ def rule(
     return "threads"
 
 
+def is_small_network(model: nn.Module, batch_size: int) -> bool:
+    """Return whether a step on a CPU spends more time on calling operators than on their arithmetic."""
+    return rule(model, BATCHED_WORKERS, "cpu", batch_size=batch_size) == "vmap"
+
+
 def cannot_batch(model: nn.Module, samples: Samples) -> str | None:
     """Why a step of several workers with this network cannot run as one, as those of PyTorch's recurrent layers."""
     return find_failure(model, samples, "vmap")

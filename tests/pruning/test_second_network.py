@@ -5,7 +5,8 @@ import pytest
 from decentralized import main_pruned
 from decentralized.utils.args import Config
 from decentralized.utils.config.parser import parse
-from decentralized.utils.config.pruning_flags import OF_A_NETWORK, PruningCommand
+from decentralized.utils.config.pruning_flags import OF_A_NETWORK, PruningCommand, read_network_settings
+from decentralized.utils.config.second_network import divide_flags
 from decentralized.utils.stored.run_files import read_partition
 from tests.command import load, prune
 
@@ -30,6 +31,16 @@ def test_each_network_has_the_settings_of_its_own_command(both, first, second):
     for settings, flags in ((vars(config), first), (vars(config) | config.changes_for_model_b, second)):
         alone = vars(parse(Config, flags.split(), ""))
         assert {name: settings[name] for name in OF_A_NETWORK} == {name: alone[name] for name in OF_A_NETWORK}
+
+
+@pytest.mark.parametrize("first, second, schedule", [
+    ("linear", "resnet_quick", "cosine"), ("resnet_quick", "mlp", "linear"), ("linear", "mlp", "constant"),
+])  # fmt: skip
+def test_a_replay_keeps_the_schedule_of_the_second_network(first, second, schedule):
+    config = parse(PruningCommand, ["--model", first, "--model_B", second, "--scheduler", schedule], "")
+    replayed = divide_flags({"config": "config.json"}, config.to_json())
+    settings = read_network_settings(replayed["model_B_settings"])
+    assert settings.get("scheduler", config.scheduler) == schedule
 
 
 def test_a_shared_schedule_is_not_among_the_settings_of_the_second_network():

@@ -8,7 +8,8 @@ from __future__ import annotations
 import contextlib
 import copy
 import threading
-from typing import NamedTuple
+from collections.abc import Iterator
+from typing import Any, NamedTuple
 
 import torch
 from torch import Tensor, nn
@@ -64,15 +65,23 @@ def load_pass(
 def compute_pass(job: Job, network: nn.Module, samples: Samples, ids_m: Tensor, has_features: bool = True) -> Pass:
     """Return the inputs of a model's last linear layer on the CPU, and its outputs on its device.
 
-    Under ``--amp`` the layers before the last one compute in bfloat16. Both results are in float32."""
-    is_mixed = job.config.has_mixed_passes and job.frozen is None
+    Under ``--amp``, the layers before the last one compute in bfloat16. Both results are in float32."""
+    if job.config.has_bfloat16_features and job.frozen is None:
+        # A network that cannot go on from float32 outputs of its last layer gets the plain pass.
+        with contextlib.suppress(RuntimeError), keep_head_in_float32(network):
+            features_mF, outputs_mC = pass_samples(job, network, samples, ids_m, has_features, is_mixed=True)
+            return Pass(None if features_mF is None else features_mF.float(), outputs_mC.float())
+    return pass_samples(job, network, samples, ids_m, has_features, is_mixed=False)
+
+
+def pass_samples(
+    job: Job, network: nn.Module, samples: Samples, ids_m: Tensor, has_features: bool, is_mixed: bool
+) -> Pass:
+    """Make the pass of :func:`compute_pass` in one precision."""
     seen = threading.local()  # threads share the network
-    hooks = contextlib.ExitStack()
+    hook: contextlib.AbstractContextManager[object] = contextlib.nullcontext()
     with contextlib.suppress(UsageError):
-        layer = head(network)
-        hooks.push(layer.register_forward_pre_hook(lambda _, inputs: setattr(seen, "inputs", inputs[0].detach())))
-        if is_mixed:
-            hooks.push(layer.register_forward_hook(repeat_in_float32, prepend=True))
+        hook = head(network).register_forward_pre_hook(lambda _, inputs: setattr(seen, "inputs", inputs[0].detach()))
 
     @torch.no_grad()
     def pass_piece(ids_b: Tensor) -> Pass:
@@ -80,13 +89,10 @@ def compute_pass(job: Job, network: nn.Module, samples: Samples, ids_m: Tensor, 
         inputs_b = samples.plain(ids_b)[0]
         with mix_precision(inputs_b.device, is_mixed):
             outputs_bC = network(inputs_b).detach()  # it may switch gradients on itself
-        features_bF = seen.inputs.cpu() if has_features and seen.inputs is not None else None
-        if is_mixed:
-            return Pass(None if features_bF is None else features_bF.float(), outputs_bC.float())
-        return Pass(features_bF, outputs_bC)
+        return Pass(seen.inputs.cpu() if has_features and seen.inputs is not None else None, outputs_bC)
 
     ids_m = send(ids_m, samples.targets_n.device)
-    with hooks, avoid_fused_attention():
+    with hook, avoid_fused_attention():
         pieces = halve_until_fit(
             lambda size: job.engine.map(pass_piece, ids_m.split(size)), piece_size(samples, network)
         )
@@ -95,10 +101,25 @@ def compute_pass(job: Job, network: nn.Module, samples: Samples, ids_m: Tensor, 
     return Pass(torch.cat(features) if has_features else None, torch.cat(outputs))
 
 
-def repeat_in_float32(layer: nn.Module, inputs: tuple[Tensor, ...], _: Tensor) -> Tensor:
-    """Return the outputs of a layer without autocast. IF and the refit need outputs that follow from the features."""
-    with suspend_autocast():
-        return layer.forward(inputs[0].float())
+@contextlib.contextmanager
+def keep_head_in_float32(network: nn.Module) -> Iterator[None]:
+    """Let the last linear layer ignore autocast. IF and the refit need outputs that follow from its inputs."""
+    try:
+        layer = head(network)
+    except UsageError:  # there is no such layer
+        yield
+        return
+    forward = layer.forward
+
+    def forward_in_float32(features: Tensor, *arguments: Any, **keywords: Any) -> Tensor:
+        with suspend_autocast():
+            return forward(features.float(), *arguments, **keywords)
+
+    layer.forward = forward_in_float32  # type: ignore[method-assign, assignment]
+    try:
+        yield
+    finally:
+        layer.forward = forward  # type: ignore[method-assign]
 
 
 def attach_network(job: Job, model_D: Tensor) -> nn.Module:

@@ -51,7 +51,7 @@ def compute_features(job: Job, name: str) -> Tensor:
     images = read_full_images(config, data)
     network = open_network(name, images)
     network.device = job.initial_ND.device
-    network.is_mixed = config.has_mixed_passes
+    network.is_mixed = config.has_bfloat16_features
     if not config.quiet:
         _, _, height, width = network.body.processor.crop  # type: ignore[misc, union-attr]
         say_once(f"the judge sees the images at {width}x{height} pixels")

@@ -47,7 +47,7 @@ from decentralized.training.setup.execution import (
     make_optimizer,
     warn_of_emulated_amp,
 )
-from decentralized.training.setup.mixed_precision import prepare_cpu_for_amp
+from decentralized.training.setup.mixed_precision import avoid_missing_lstm_kernel, warn_of_slow_amp
 from decentralized.training.setup.privacy import by_chance, make_private, privacy_of
 from decentralized.training.setup.stage_plan import record_of, stages_of
 from decentralized.training.setup.start_weights import keep_outputs, lengthen_texts, load_weights, start_new_head
@@ -126,7 +126,8 @@ def build_on_split(
     for model in models:
         in_precision(model, samples.dtype)
     if device.type == "cpu":
-        prepare_cpu_for_amp(config, models[0])
+        avoid_missing_lstm_kernel(config, models[0])
+        warn_of_slow_amp(config, models[0])
     pixels: Any = getattr(models[0], "pixels", None)  # by which the data were normalized that its weights come from
     if config.pretrained and config.scale and rules.has_imagenet_colours and pixels is not None and start is None:
         mean_C, std_C = map(torch.tensor, pixels)
@@ -156,7 +157,7 @@ def build_on_split(
         all_tests = restore_left_out_tests(test_samples, split)
         frozen, samples, test_features = freeze_network(
             models[0], samples, all_tests, used_ids, threads, config.quiet, device, rules, split.measure_features,
-            is_mixed=config.has_mixed_passes,
+            is_mixed=config.has_bfloat16_features,
         )  # fmt: skip
         if split.corrections is not None and all_tests is not test_samples:
             kept_mF = test_features.inputs_n[torch.from_numpy(split.corrections.kept_tests)]

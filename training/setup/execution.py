@@ -43,8 +43,9 @@ def configure_torch(config: Config) -> None:
     make_cudnn_deterministic()
     undo_at_end(partial(torch.backends.mha.set_fastpath_enabled, torch.backends.mha.get_fastpath_enabled()))
     torch.backends.mha.set_fastpath_enabled(False)  # attention's kernel for evaluation has no derivative
-    (had_nnpack,) = torch.backends.nnpack.set_flags(not config.rules_in_force.has_no_nnpack)  # see networks/kernels.py
-    undo_at_end(partial(torch.backends.nnpack.set_flags, had_nnpack))
+    if config.rules_in_force.has_plain_convolutions:  # networks/kernels.py has the reason
+        (had_nnpack,) = torch.backends.nnpack.set_flags(False)
+        undo_at_end(partial(torch.backends.nnpack.set_flags, had_nnpack))
 
 
 def find_device(name: str) -> torch.device:
@@ -117,7 +118,7 @@ def warn_of_emulated_amp(config: Config, device: torch.device) -> None:
         is_native = torch.cuda.is_bf16_supported(including_emulation=False)
     if not is_native:
         reason = "this GPU only emulates bfloat16 (its compute capability is below 8)"
-        warnings.warn(f"--amp probably slows the run down, because {reason}: remove it", stacklevel=2)
+        warnings.warn(f"--amp probably slows the run down, because {reason}: start a run without it", stacklevel=2)
 
 
 def choose_layout(config: Config, model: nn.Module) -> bool | None:
@@ -211,7 +212,7 @@ def make_engine(config: Config, model: nn.Module, execution: Execution, may_pad_
         autocast_of(config), execution.batch_parts, may_pad_rows,
     )  # fmt: skip
     engine.may_fall_back = config.engine == "auto" and not config.ledger
-    engine.has_cast_cache = not execution.rules.has_uncached_casts
+    engine.has_cast_cache = not execution.rules.has_own_casts
     if engine.batched or config.dp_noise is not None:  # fused attention cannot be batched
         undo_at_end(partial(torch.backends.cuda.enable_flash_sdp, torch.backends.cuda.flash_sdp_enabled()))
         torch.backends.cuda.enable_flash_sdp(False)
@@ -229,5 +230,5 @@ def make_optimizer(config: Config) -> Optimizer:
 
 def autocast_of(config: Config) -> torch.dtype | None:
     """Return the dtype of the workers' mixed precision. A last layer alone is faster without it."""
-    is_last_layer_alone = config.trainable == "head" and config.has_mixed_passes
+    is_last_layer_alone = config.trainable == "head" and config.has_bfloat16_features
     return torch.bfloat16 if config.amp and not is_last_layer_alone else None

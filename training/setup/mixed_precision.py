@@ -17,28 +17,23 @@ from decentralized.utils.args import Config
 from decentralized.utils.process import bfloat16
 from decentralized.utils.process.bfloat16 import Support
 from decentralized.utils.process.command import undo_at_end
-from decentralized.workers.tuning import BATCHED_WORKERS, rule
+from decentralized.workers.tuning import is_small_network
 
 SLOWDOWNS = {
     Support.NATIVE: "this processor has no AMX, without which bfloat16 gains little or nothing",
     Support.EMULATED: "this processor only emulates bfloat16, and a step takes two to three times as long",
     Support.FALLBACK: "PyTorch has no fast bfloat16 on this processor, and a step can take ten times as long",
 }
+TIME_FACTORS = {Support.AMX: 0.5, Support.NATIVE: 1.0, Support.EMULATED: 3.0, Support.FALLBACK: 8.0}
 LONG_TRAINING_HOURS = 0.05
 
 
-def prepare_cpu_for_amp(config: Config, model: nn.Module) -> None:
-    """Warn if ``--amp`` slows this network down on this CPU, and switch off a kernel that would fail."""
+def warn_of_slow_amp(config: Config, model: nn.Module) -> None:
+    """Warn if ``--amp`` slows this network down on this CPU."""
     if not config.amp or config.dtype != "float32":
         return
-    support = bfloat16.find_support()
-    if reason := explain_slowdown(config, model, support):
-        warnings.warn(f"--amp probably slows the run down, because {reason}: remove it", stacklevel=2)
-
-    # Autocast asks oneDNN for an LSTM in bfloat16 even where it has none (pytorch/pytorch#88136).
-    if support is Support.FALLBACK and any(isinstance(module, nn.LSTM) for module in model.modules()):
-        undo_at_end(partial(setattr, torch.backends.mkldnn, "enabled", torch.backends.mkldnn.enabled))
-        torch.backends.mkldnn.enabled = False  # type: ignore[assignment]
+    if reason := explain_slowdown(config, model, bfloat16.find_support()):
+        warnings.warn(f"--amp probably slows the run down, because {reason}: start a run without it", stacklevel=2)
 
 
 def explain_slowdown(config: Config, model: nn.Module, support: Support) -> str | None:
@@ -46,8 +41,15 @@ def explain_slowdown(config: Config, model: nn.Module, support: Support) -> str 
     if support is not Support.AMX:
         return SLOWDOWNS[support]
     has_judge = bool(getattr(config, "check_with", None))  # which gains more than a small network loses
-    is_small = rule(model, BATCHED_WORKERS, "cpu", batch_size=config.batch_size) == "vmap"
-    return "this network is too small to gain from bfloat16" if is_small and not has_judge else None
+    if is_small_network(model, config.batch_size) and not has_judge:
+        return "this network is too small to gain from bfloat16"
+    return None
+
+
+def estimate_time_factor(job: Job) -> float:
+    """Return roughly how long a convolutional network's step takes on this CPU, in steps of float32."""
+    is_mixed = job.engine.autocast is not None and job.config.dtype == "float32"
+    return TIME_FACTORS[bfloat16.find_support()] if is_mixed else 1.0
 
 
 def suggest_amp(job: Job, hours: float) -> str | None:
@@ -60,3 +62,12 @@ def suggest_amp(job: Job, hours: float) -> str | None:
     if bfloat16.find_support() is not Support.AMX:
         return None
     return "this processor has AMX: a new run with --amp may take only half the time"
+
+
+def avoid_missing_lstm_kernel(config: Config, model: nn.Module) -> None:
+    """Switch oneDNN off where autocast would ask it for an LSTM in bfloat16 that it lacks (pytorch/pytorch#88136)."""
+    is_mixed = config.has_bfloat16_features if config.trainable == "head" else config.amp
+    has_lstm = any(isinstance(module, nn.LSTM) for module in model.modules())
+    if is_mixed and has_lstm and bfloat16.find_support() is Support.FALLBACK:
+        undo_at_end(partial(setattr, torch.backends.mkldnn, "enabled", torch.backends.mkldnn.enabled))
+        torch.backends.mkldnn.enabled = False  # type: ignore[assignment]

@@ -58,9 +58,9 @@ def divide_flags(given: Mapping[str, Any], recorded: Mapping[str, Any]) -> Mappi
         defaults["photo_augment"] = of_length.get("photo_augment")
     settings = {name: (defaults | second_flags).get(name, getattr(Config, name)) for name in OF_A_NETWORK}
     settings = {name: value for name, value in settings.items() if value is not None}  # the data decide the others
-    first_settings = {**Config.choose_defaults(first_flags), **recorded, **first_flags}
-    if settings["scheduler"] == first_settings.get("scheduler", Config.scheduler):
-        del settings["scheduler"]  # the stored settings of format 17 lack it
+    has_same_schedule = settings["scheduler"] == {**recorded, **first_flags}.get("scheduler", Config.scheduler)
+    if has_same_schedule and "resnet_quick" not in (first, second):  # no other network has a default schedule
+        del settings["scheduler"]  # as in the settings that format 17 has stored
     return first_flags | {"model_B_settings": format_options(settings)}
 
 

@@ -389,11 +389,11 @@ class Rules(int):
     has_shared_control = Since(17)
 
     # --amp covers frozen networks and the pass of the final model, but no lone last layer; before, only the workers
-    has_mixed_passes = Since(18)
+    has_amp_for_features = Since(18)
     # under --amp, each use of a weight has its own cast; before, threads shared a cache, and rounded by their timing
-    has_uncached_casts = Since(18)
+    has_own_casts = Since(18)
     # without oneDNN, as on Apple silicon, convolutions take PyTorch's own kernel; before, the slower one of NNPACK
-    has_no_nnpack = Since(18)
+    has_plain_convolutions = Since(18)
 
 
 def record_rules(rules: int) -> dict[str, int]:

@@ -16,9 +16,9 @@ from decentralized import main
 from decentralized.data.cache_space import list_features
 from decentralized.networks import head
 from decentralized.training.core.final_pass import attach_network, compute_pass
-from decentralized.training.run_start import introduce_run
+from decentralized.training.run_start import describe_slow_training, introduce_run
 from decentralized.training.setup.build import build
-from decentralized.training.setup.mixed_precision import prepare_cpu_for_amp
+from decentralized.training.setup.mixed_precision import avoid_missing_lstm_kernel
 from decentralized.utils.args import Config
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.process import bfloat16
@@ -83,7 +83,38 @@ def test_the_final_pass_has_mixed_features_and_an_exact_last_layer():
     assert not torch.equal(mixed.features_mF, plain.features_mF)
     torch.testing.assert_close(mixed.features_mF, plain.features_mF, atol=0.01, rtol=0.02)
     torch.testing.assert_close(mixed.outputs_mC, head(network)(mixed.features_mF))
-    assert not head(network)._forward_hooks and not head(network)._forward_pre_hooks
+    with torch.autocast("cpu", torch.bfloat16):
+        assert head(network)(mixed.features_mF).dtype == torch.bfloat16  # it is as before
+
+
+class Scaled(nn.Linear):
+    def forward(self, features, scale=1.0):
+        return scale * super().forward(features)
+
+
+class OddEnd(nn.Module):
+    def __init__(self, end):
+        super().__init__()
+        self.body, self.head, self.end = nn.Linear(64, 16), Scaled(16, 10), end
+
+    def forward(self, images):
+        return self.end(self.head, self.body(images.flatten(1)))
+
+
+def assign_outputs(layer, features):
+    outputs, rows = features.new_zeros(len(features), 10), torch.arange(len(features))
+    outputs[rows] = layer(features)
+    return outputs
+
+
+@pytest.mark.parametrize("end", [lambda f, x: f(x, 4.0), lambda f, x: f(x, scale=4.0), assign_outputs])
+def test_the_final_pass_follows_any_use_of_the_last_layer(end):
+    job = build(Config(model="mlp", amp=True, **SMALL))
+    torch.manual_seed(0)
+    network = OddEnd(end)
+    expected = network(job.samples.plain(job.train_ids)[0]).detach()
+    outputs = compute_pass(job, network, job.samples, job.train_ids).outputs_mC
+    torch.testing.assert_close(outputs, expected, atol=0.1, rtol=0.02)
 
 
 def test_the_final_pass_of_format_17_stays_in_float32():
@@ -114,7 +145,7 @@ def test_if_ranks_alike_and_checked_labels_are_refitted(tmp_path):
 
     mixed = dl.open(folder).scores("if").dropna()
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(Config, "has_mixed_passes", False)
+        patch.setattr(Config, "has_bfloat16_features", False)
         (folder / "influence").rename(tmp_path / "mixed")
         plain = dl.open(folder).scores("if").dropna()
     assert not mixed.equals(plain) and spearmanr(mixed, plain).statistic > 0.98
@@ -176,7 +207,7 @@ def test_an_lstm_trains_and_is_scored_on_a_laptop(recurrent, tmp_path):
 def test_onednn_is_off_only_for_an_lstm_that_it_cannot_compute(layer, support, stays_on, processor):
     processor(support)
     with restore_settings():
-        prepare_cpu_for_amp(Config(amp=True), nn.Sequential(layer(2, 2)))
+        avoid_missing_lstm_kernel(Config(amp=True), nn.Sequential(layer(2, 2)))
         assert torch.backends.mkldnn.enabled == stays_on
     assert torch.backends.mkldnn.enabled
 
@@ -251,6 +282,15 @@ def test_amx_suggests_it_for_long_convolutions(support, settings, stage, is_sugg
         introduce_run(job, 240, tmp_path / stage)
     assert "".join(capsys.readouterr()).count("a new run with --amp") == is_suggested
     assert job.config.amp == settings.get("amp", False)
+
+
+def test_the_estimate_of_a_long_training_follows_the_precision(processor):
+    job = build(Config(model="resnet_quick", amp=True, threads=1, epochs=10))
+    job.sample_products = 2_500_000_000  # 1.2 hours in float32
+    processor(Support.AMX)
+    assert describe_slow_training(job, 60) is None
+    processor(Support.FALLBACK)
+    assert "10 hours on 1 CPU core: --model cnn_quick is faster" in describe_slow_training(job, 60)
 
 
 # ---- without oneDNN -------------------------------------------------------------------------------------------------
