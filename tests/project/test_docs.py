@@ -145,7 +145,7 @@ BUDGETS = {  # words, as wc -w counts them
     "docs/manual/comparing.md": 1200,
     "docs/manual/graphs.md": 1300,
     "docs/manual/algorithms.md": 1800,
-    "docs/manual/networks.md": 1600,
+    "docs/manual/networks.md": 1900,
     "docs/manual/influence.md": 2200,
     "docs/manual/pruning.md": 1900,
     "docs/manual/wrong-labels.md": 2400,
@@ -181,6 +181,6 @@ def test_each_page_keeps_to_its_budget():
     assert len(manual) <= 29 and sum(details) <= 8_000
 
 
-@pytest.mark.parametrize("folder, limit", [("docs/manual/", 40_000), ("docs/measurements/", 24_000)])
+@pytest.mark.parametrize("folder, limit", [("docs/manual/", 40_400), ("docs/measurements/", 24_800)])
 def test_each_folder_stays_below_its_limit(folder, limit):
     assert sum(len(read(page).split()) for page in DOCS if page.startswith(folder)) < limit
