@@ -111,7 +111,7 @@ def configure_run(options: Options, run_name: str, **flags: Any) -> tuple[Prunin
     trained = range(FIRST_IMAGE, FIRST_IMAGE + options.images)
     true_n = register_images(options.cifar, "cifar10_worst", trained, range(TEST_IMAGES))
     flags |= {"dataset_name": "cifar10_worst", "augment": "flip", "threads": 1, "resume": True, "quiet": True}
-    flags |= {"results_dir": options.results_dir, "run_name": f"{run_name}{options.images}"}
+    flags |= {"results_dir": options.results_dir, "run_name": f"{run_name}-{options.images}"}
     return make_config(PruningConfig, flags), true_n
 
 
@@ -141,10 +141,11 @@ def compute_scores(stage1: Stage1, method: str, is_mixed: bool) -> tuple[torch.T
 
 def measure_judge(options: Options, precision: str) -> list[str]:
     """Return the F1 of the labels that the judge calls wrong, with checked labels and without."""
-    flags = {"model": "linear", "epochs": 1, "check_with": JUDGE, "wrong_labels": "relabel"}  # it reads no stage 1
+    flags: dict[str, Any] = {"model": "linear", "epochs": 1}  # the judge does not read stage 1
+    flags |= {"check_with": JUDGE, "wrong_labels": "relabel", "amp": precision == "bfloat16"}
     cells = []
-    for checks in {"checked_labels": "val"}, {}:
-        config, true_n = configure_run(options, f"judge-{precision}", amp=precision == "bfloat16", **flags, **checks)
+    for name, checks in ("checked", {"checked_labels": "val"}), ("unchecked", {}):
+        config, true_n = configure_run(options, f"{name}-{precision}", **flags, **checks)
         record = load_record(open_finished_run(config))
         n = len(true_n)
         cells.append(f"{f1_score(record.labels_m[:n] != true_n, record.judgement.is_wrong_m[:n]):.4f}")
@@ -153,7 +154,7 @@ def measure_judge(options: Options, precision: str) -> list[str]:
 
 def time_judge(options: Options) -> float:
     """Return the processor time of the judge's features in bfloat16 over that in float32."""
-    config, _ = configure_run(options, "judge-float32", model="linear", epochs=1)
+    config, _ = configure_run(options, "timed", model="linear", epochs=1)
     network = open_network(JUDGE, open_finished_run(config).job.dataset)
 
     def compute_features(is_mixed: bool) -> None:
