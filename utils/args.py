@@ -71,14 +71,15 @@ class SampleFlags:
     )
     augment: str = flag(
         "auto", help="data augmentation during training. Images take 'crop' (a random crop), 'flip' (a horizontal "
-        "flip) or 'crop_flip', and sequences take 'noise' or 'mask'. 'auto' means --photo_augment for colour "
-        "photographs, and 'none' otherwise",
-        choices=("auto", "none", "crop", "flip", "crop_flip", "noise", "mask"),
+        "flip), 'crop_flip' or 'shift_flip' (a shift by up to two pixels, and a flip). Sequences take 'noise' or "
+        "'mask'. 'auto' means --photo_augment for colour photographs, and 'none' otherwise",
+        choices=("auto", "none", "crop", "flip", "crop_flip", "shift_flip", "noise", "mask"),
     )
     photo_augment: str | None = flag(
         None, help="what --augment auto means for colour photographs. A run keeps its choice (default: 'flip' for "
         f"fine-tuning, and below {FEWEST_EPOCHS_WITH_CROPS} epochs for cnn_quick, resnet_quick, squeezenet_bn and "
-        "ResNets with their own recipe; otherwise 'crop_flip')", choices=("flip", "crop_flip"),
+        "ResNets with their own recipe; otherwise 'shift_flip' for resnet_quick, and 'crop_flip' for the others)",
+        choices=("flip", "crop_flip", "shift_flip"),
         when=When(lambda c: may_augment_photos(vars(c)), "it applies where --augment auto augments photographs"),
     )
     scale: bool = flag(

@@ -36,7 +36,7 @@ SEEDS = (101, 102, 103)  # which have chosen nothing
 BESIDE_CNN = {"ring": "", "skewed": "--alpha 0.1", "all": "--mode all", "cifar100": ""}
 TRAININGS = {
     **{f"seed{seed}": f"--model resnet_quick --seed {seed}" for seed in SEEDS},
-    "long": f"--model resnet_quick --epochs 30 --seed {SEEDS[0]}",
+    "long": f"--model resnet_quick --epochs 35 --seed {SEEDS[0]}",
     "central": f"--model resnet_quick --seed {SEEDS[0]}",
     **{name: f"--model resnet_quick {flags} --seed {SEEDS[0]}" for name, flags in BESIDE_CNN.items() if name != "ring"},
     **{f"cnn_{name}": f"--model cnn_quick {flags} --seed {SEEDS[0]}" for name, flags in BESIDE_CNN.items()},

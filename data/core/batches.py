@@ -134,10 +134,10 @@ class Samples:
     """The data set on the device, decoded once; batches are gathered from it.
 
     ``inputs_n``: pictures, uint8 [n, C, H, W] (for others see :class:`SequenceSamples`); ``targets_n``: as the task
-    encodes them. ``augmentation``: 'none', 'crop', 'flip' or 'crop_flip'.
+    encodes them. ``augmentation``: 'none', or one of transforms.PHOTO_AUGMENTATIONS.
     """
 
-    augmentations: ClassVar = ("none", "crop", "flip", "crop_flip")
+    augmentations: ClassVar = ("none", *transforms.PHOTO_AUGMENTATIONS)
 
     inputs_n: Tensor
     targets_n: Tensor
@@ -181,8 +181,8 @@ class Samples:
         ``keys_nB``: 64-bit hashes that determine each sample's crop and flip."""
         images = self._gather(ids_nB)
         if self.augmentation != "none" and keys_nB is not None:
-            pad = 0 if self.augmentation == "flip" else 4
-            flat = transforms.augment(images.flatten(0, -4), keys_nB.flatten(), pad, flip=self.augmentation != "crop")
+            options = transforms.PHOTO_AUGMENTATIONS[self.augmentation]
+            flat = transforms.augment(images.flatten(0, -4), keys_nB.flatten(), **options)
             images = flat.unflatten(0, ids_nB.shape)
         return transforms.scale_and_shift(images, *self._affine, self.dtype), self.targets_n[ids_nB]
 

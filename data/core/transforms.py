@@ -7,6 +7,7 @@ Legend: B batch, C channels, H height, W width, Q pixels (H * W).
 from __future__ import annotations
 
 from collections.abc import Sequence
+from typing import Any
 
 import torch
 import torch.nn.functional as F
@@ -69,8 +70,16 @@ def select_features(sequences_nTF: Tensor, places: Sequence[int] | None) -> Tens
     return padded_nTF[..., [place + 1 for place in places]]
 
 
-def augment(images_BCHW: Tensor, keys_B: Tensor, pad: int = 4, flip: bool = True) -> Tensor:
-    """Random crop out of the zero-padded image, then a horizontal flip with probability 1/2.
+PHOTO_AUGMENTATIONS: dict[str, dict[str, Any]] = {  # the arguments of augment
+    "crop": {"flip": False},
+    "flip": {"pad": 0},
+    "crop_flip": {},
+    "shift_flip": {"pad": 2, "mode": "replicate"},  # gentler than crop_flip, and without its black borders
+}
+
+
+def augment(images_BCHW: Tensor, keys_B: Tensor, pad: int = 4, flip: bool = True, mode: str = "constant") -> Tensor:
+    """Random crop out of the padded image, then a horizontal flip with probability 1/2. ``mode``: that of ``F.pad``.
 
     ``keys_B`` (int64, on the images' device) holds one hash per sample; what happens to a sample is
     a pure function of its key. uint8 in, uint8 out, same shape and memory layout.
@@ -86,7 +95,7 @@ def augment(images_BCHW: Tensor, keys_B: Tensor, pad: int = 4, flip: bool = True
     column_BW = column_BW + draw_B1 // shifts % shifts
 
     pixel_BQ = (row_BH[:, :, None] * (width + 2 * pad) + column_BW[:, None, :]).flatten(1)
-    padded_BCQ = F.pad(images_BCHW, (pad, pad, pad, pad)).flatten(2)
+    padded_BCQ = F.pad(images_BCHW, (pad, pad, pad, pad), mode).flatten(2)
     index_BCQ = pixel_BQ[:, None, :].expand(-1, images_BCHW.shape[1], -1)
     augmented_BCHW = padded_BCQ.gather(2, index_BCQ).view(images_BCHW.shape)
     if not images_BCHW.is_contiguous() and images_BCHW.is_contiguous(memory_format=torch.channels_last):

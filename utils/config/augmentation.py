@@ -26,6 +26,8 @@ def choose_photo_augment(flags: Mapping[str, Any], epochs: float) -> dict[str, s
     if not Rules(flags.get("rules") or FORMAT).has_crops_by_length or not may_augment_photos(flags):
         return {}
     is_long = epochs >= FEWEST_EPOCHS_WITH_CROPS
+    if is_long and flags["model"] == "resnet_quick":
+        return {"photo_augment": "shift_flip"}
     if is_long and flags["model"] in QUICK_NETWORKS:
         return {"photo_augment": "crop_flip"}
     if not is_long and has_gossip_recipe(flags):
