@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import hashlib
+from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
@@ -26,6 +27,11 @@ def choose_former_default(rules: Rules, ratio: float, has_consensus: bool) -> st
     """Return the selection by which each worker keeps this share."""
     is_by_influence = rules.has_influence_selection and ratio >= SMALLEST_BY_INFLUENCE and has_consensus
     return "influence" if is_by_influence else "cover"
+
+
+def round_each_shard(sizes_N: Sequence[int], share: float) -> list[int]:
+    """Return how many samples each worker keeps up to format 17. With small shards, their sum misses the share."""
+    return [round(share * size) for size in sizes_N]
 
 
 def restate_as_format_1(pruning: dict[str, Any], stored: dict[str, Any]) -> dict[str, Any]:

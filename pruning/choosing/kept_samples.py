@@ -16,6 +16,7 @@ import torch
 from torch import Tensor
 
 from decentralized.former_names import forward_names
+from decentralized.pruning.rules.kept_counts import describe_true_share
 from decentralized.pruning.rules.lone_samples import add_second_samples, list_lone_shards
 from decentralized.pruning.rules.request import Request
 from decentralized.pruning.rules.stored_harm import load_harm
@@ -55,6 +56,8 @@ def select_kept_samples(stage1: Stage1, method: str, ratio: Share, scores_n: Ten
     else:
         ids = prune_in_steps(stage1, method, ratio, selection, scores_n)
     ids = complete_batches(stage1, ids, selection, scores_n)
+    if ratio != AUTO and (true_share := describe_true_share(ratio, len(ids), len(stage1.job.train_ids))):
+        say_once(true_share)
     if get_selection_entry(selection).has_label_check:
         harmful, wrong = list_unsound(stage1, method, selection, scores_n)
         if len(harmful) or len(wrong):

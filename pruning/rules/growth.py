@@ -29,7 +29,7 @@ from decentralized.pruning.rules import cover
 from decentralized.pruning.rules.additions import choose_additions, measure_gains
 from decentralized.pruning.rules.lone_samples import add_second_samples
 from decentralized.pruning.rules.quotas import group_samples
-from decentralized.pruning.rules.request import Request
+from decentralized.pruning.rules.request import Request, count_kept_by_worker
 from decentralized.training.labels.pruning_doubts import find_contradicted
 from decentralized.training.labels.record_store import load_record, name_judge_suffix
 from decentralized.training.protocols import load_protocol
@@ -118,7 +118,8 @@ def grow_samples(stage1: Stage1, ranks_n: Tensor, ratio: float, describe_pool: C
     with bar(total, "growing the kept samples", "round", stage1.config.quiet, initial) as ticks:
         for addition in range(done, plan.additions):
             ticks.set_postfix_str(f"addition {addition + 1} of {plan.additions}, {is_kept_n.sum():,} samples")
-            missing_N = [round(ratio * len(order_k)) - int(is_kept_n[order_k].sum()) for order_k in orders]
+            kept_N = [int(is_kept_n[order_k].sum()) for order_k in orders]
+            missing_N = np.subtract(count_kept_by_worker(stage1, ratio), kept_N).clip(min=0)
             counts_N = [math.ceil(missing / (plan.additions - addition)) for missing in missing_N]
             if any(counts_N):
                 trained_ids = add_second_samples(stage1.job, torch.from_numpy(np.flatnonzero(is_kept_n)), ranks_n)

@@ -9,7 +9,7 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from decentralized.pruning.rules.request import select_best
+from decentralized.pruning.rules.request import count_kept_by_worker, select_best
 from decentralized.training.core.new_labels import view_labels
 from decentralized.training.labels.value_outliers import NORMAL
 from decentralized.training.scoring.stage1 import Stage1
@@ -64,7 +64,7 @@ def divide_places(stage1: Stage1, ranks_n: Tensor, ratio: float) -> Tensor:
     """Return the ids with the highest ranks. A sound sample's rank is minus the share of its worker's sound samples
     that come before it, so under ``--prune_scope global`` all workers keep the same share of these."""
     config, worker_n = stage1.config, stage1.run.worker_of_n.cpu()
-    ids = select_best(ranks_n, worker_n, ratio, config.prune_scope)
+    ids = select_best(ranks_n, worker_n, ratio, config.prune_scope, counts_N=count_kept_by_worker(stage1, ratio))
     if config.prune_scope == "worker" or not config.may_have_idle_workers or config.prune_steps > 1:
         return ids
     # A worker that is left with the one sample that every worker gets keeps nothing.

@@ -394,6 +394,10 @@ class Rules(int):
     has_own_casts = Since(18)
     # without oneDNN, as on Apple silicon, convolutions take PyTorch's own kernel; before, the slower one of NNPACK
     has_plain_convolutions = Since(18)
+    # the workers' kept samples add up to the share; before, each worker rounded its own number
+    has_exact_share = Since(18)
+    # records count the epochs that whole rounds amount to; before, those that were asked for
+    has_true_length = Since(18)
 
 
 def record_rules(rules: int) -> dict[str, int]:
