@@ -9,7 +9,8 @@ from typing import Any
 
 from decentralized.utils.args import Config
 from decentralized.utils.config.fields import NOT_NEGATIVE, POSITIVE, When, flag
-from decentralized.utils.config.network_defaults import has_gossip_recipe
+from decentralized.utils.config.preset_loop import Preset, Situation
+from decentralized.utils.config.presets import RESNET_UNDER_GOSSIP
 from decentralized.utils.errors import UsageError
 from decentralized.utils.registry import NETWORKS, PARTITIONS, SCHEDULERS, TOPOLOGIES
 
@@ -99,11 +100,11 @@ class WalkConfig(Config):
         super().__post_init__()
 
     @classmethod
-    def choose_defaults(cls, given: Mapping[str, Any]) -> dict[str, Any]:
+    def apply_presets(cls, given: Mapping[str, Any], forced: Sequence[Preset] = ()) -> Situation:
         """Return the defaults of a walk, which does not take the ResNets' recipe for gossip."""
-        if has_gossip_recipe(given):
+        if RESNET_UNDER_GOSSIP in Config.apply_presets({**given, "recipe": None}).applied:
             given = {"protocol": cls.protocol, **given}
-        return super().choose_defaults(given)
+        return super().apply_presets(given, forced)
 
     def training(self) -> Config:
         """The chained run of ``max_hops`` hops that a walk is."""

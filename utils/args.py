@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import dataclasses
 import os
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from itertools import pairwise
 from typing import Any
@@ -22,7 +22,6 @@ from decentralized.utils import registry
 from decentralized.utils.config import InOrder, algorithm_flags, data_flags
 from decentralized.utils.config.augmentation import FEWEST_EPOCHS_WITH_CROPS, may_augment_photos
 from decentralized.utils.config.conditions import EXCHANGED, SEVERAL, STEPS, only
-from decentralized.utils.config.defaults import EPOCHS, find_defaults, may_weigh_owners
 from decentralized.utils.config.fields import (
     BELOW_ONE,
     CONCENTRATION,
@@ -37,8 +36,9 @@ from decentralized.utils.config.fields import (
     flag,
     flag_group,
 )
-from decentralized.utils.config.network_defaults import is_fine_tuning, is_hub_fine_tuning
 from decentralized.utils.config.network_flags import TRAINS, PipelineFlags, SizeFlags, SplitFlags
+from decentralized.utils.config.preset_loop import Preset, Situation, apply_presets, protect_own_defaults
+from decentralized.utils.config.presets import GENERAL, PRESETS, SET_BY_PRESETS
 from decentralized.utils.config.run_flags import RunFlags
 from decentralized.utils.config.training_flags import ADAM, DECAYS, LOSS, MULTISTEP, STOPS, PrivacyFlags
 from decentralized.utils.errors import UsageError, name_flag
@@ -197,8 +197,8 @@ class ModelFlags:
     """The network and how it begins."""
 
     model: str = flag(
-        "cnn", help="network to train (docs/manual/networks.md)", choices=registry.NETWORKS, marks="named", common=True,
-        when=TRAINS,
+        GENERAL["model"], help="network to train (docs/manual/networks.md)", choices=registry.NETWORKS, marks="named",
+        common=True, when=TRAINS,
     )
     pretrained: bool = flag(
         False, help="start from published weights, and normalize the inputs as these weights expect. This works for "
@@ -268,10 +268,10 @@ class GraphFlags:
 class StepFlags:
     """The local steps."""
 
-    batch_size: int = flag(32, help="batch size of each worker", check=POSITIVE, common=True)
-    lr: float = flag(0.05, help="learning rate", check=LEARNING, common=True)
+    batch_size: int = flag(GENERAL["batch_size"], help="batch size of each worker", check=POSITIVE, common=True)
+    lr: float = flag(GENERAL["lr"], help="learning rate", check=LEARNING, common=True)
     optimizer: str = flag(
-        "sgd", help="optimizer that each worker uses; 'nesterov' is SGD with Nesterov momentum",
+        GENERAL["optimizer"], help="optimizer that each worker uses; 'nesterov' is SGD with Nesterov momentum",
         choices=registry.OPTIMIZERS, common=True,
     )
 
@@ -280,7 +280,9 @@ class StepFlags:
 class OptimizerFlags:
     """The loss and the optimizer's constants."""
 
-    momentum: float = flag(0.9, help="momentum of sgd and nesterov, or beta1 of adam and adamw", check=BELOW_ONE)
+    momentum: float = flag(
+        GENERAL["momentum"], help="momentum of sgd and nesterov, or beta1 of adam and adamw", check=BELOW_ONE
+    )
     beta2: float = flag(
         0.999, help="with --optimizer adam or adamw: decay rate of the average of squared gradients", check=BELOW_ONE,
         when=ADAM,
@@ -297,7 +299,7 @@ class OptimizerFlags:
         None, help="your own loss: a function (outputs, targets) that returns one loss per sample (default: "
         "cross-entropy, or the squared error for regression)", metavar="FILE.py:FUNCTION", check=LOSS,
     )
-    wd: float = flag(5e-4, help="weight decay", check=NOT_NEGATIVE)
+    wd: float = flag(GENERAL["wd"], help="weight decay", check=NOT_NEGATIVE)
 
     def check_together(self: Any) -> None:
         """Raise :class:`UsageError` where these flags contradict each other or other flags."""
@@ -310,11 +312,13 @@ class ScheduleFlags:
     """The length of a run, and the schedule of its learning rate."""
 
     epochs: float = flag(  # None until the data are read: training/core/data_split.py
-        EPOCHS, help="number of passes over the training data. For tables, the default depends on the number of rows",
+        GENERAL["epochs"],
+        help="number of passes over the training data. For tables, the default depends on the number of rows",
         check=LEARNING, common=True,
     )
     scheduler: str = flag(
-        "cosine", help="learning rate schedule. 'cosine' and 'linear' fall to 0. 'multistep' multiplies the rate by "
+        GENERAL["scheduler"],
+        help="learning rate schedule. 'cosine' and 'linear' fall to 0. 'multistep' multiplies the rate by "
         "--gamma at each of the --milestones, and 'exponential' does so after every epoch", choices=registry.SCHEDULERS,
         common=True,
     )
@@ -323,7 +327,8 @@ class ScheduleFlags:
         "epoch (--scheduler exponential)", check=SHARE, when=DECAYS,
     )
     warmup_step: int = flag(
-        0, help="number of rounds at the start in which the learning rate rises linearly to --lr", check=NOT_NEGATIVE,
+        GENERAL["warmup_step"],
+        help="number of rounds at the start in which the learning rate rises linearly to --lr", check=NOT_NEGATIVE,
     )
     milestones: tuple[float, ...] = flag(
         (), help="with --scheduler multistep: epochs at which the learning rate is multiplied by --gamma (default: "
@@ -385,25 +390,13 @@ class Config(
     @classmethod
     def choose_defaults(cls, given: Mapping[str, Any]) -> dict[str, Any]:
         """Return the defaults that follow from the ``given`` flags. A command with defaults of its own keeps them."""
-        if given.get("columns") and (given.get("dataset_path") or registry.is_table_data(given.get("dataset_name"))):
-            implied = registry.load(registry.RECOGNITION, "columns", "recognition")(given["columns"])
-            if implied := {name: value for name, value in implied.items() if name not in given}:
-                return implied | cls.choose_defaults({**given, **implied})
-        needed, suitable = find_defaults(given)
-        free = {name: value for name, value in suitable.items() if getattr(cls, name) == getattr(Config, name)}
-        if free != suitable:
-            flags = {**needed, **given}
-            suitable = free if is_fine_tuning(flags) or is_hub_fine_tuning(flags) else {}  # it needs its small rate
-        reader = registry.get_reader_name({**needed, **given}.get("dataset_name"))
-        has_column = reader in ("text", "imagefolder", "audiofolder") and cls.partition is None
-        if has_column and given.get("owner_column") and Rules(given.get("rules") or FORMAT).has_weighted_owners:
-            suitable["partition"] = "natural"
-        if given.keys() & {"partition", "dirichlet", "nonIID", "num_workers"}:
-            suitable.pop("partition", None)
-        defaults = {**suitable, **needed}
-        if may_weigh_owners({"protocol": cls.protocol, "optimizer": cls.optimizer, **defaults, **given}):
-            defaults["worker_weights"] = "samples"
-        return {name: value for name, value in defaults.items() if name not in given}
+        return cls.apply_presets(given).defaults
+
+    @classmethod
+    def apply_presets(cls, given: Mapping[str, Any], forced: Sequence[Preset] = ()) -> Situation:
+        """Return these defaults with their origins (utils/config/presets.py). No flag switches ``forced`` off."""
+        own_names = [name for name in SET_BY_PRESETS if getattr(cls, name) != getattr(Config, name)]
+        return protect_own_defaults(apply_presets(PRESETS, cls, given, forced), own_names)
 
     @property
     def partition_kind(self) -> str:

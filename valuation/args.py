@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
 from decentralized.utils.args import Config
 from decentralized.utils.config.fields import NOT_NEGATIVE, POSITIVE, flag, where
+from decentralized.utils.config.preset_loop import Preset, Situation
 from decentralized.utils.errors import UsageError
 from decentralized.utils.registry import NETWORKS, PARTITIONS, SCHEDULERS, TOPOLOGIES, VALUATIONS
 
@@ -93,9 +94,9 @@ class ValuationConfig(Config):
         super().__post_init__()
 
     @classmethod
-    def choose_defaults(cls, given: Mapping[str, Any]) -> dict[str, Any]:
+    def apply_presets(cls, given: Mapping[str, Any], forced: Sequence[Preset] = ()) -> Situation:
         """Return the defaults as if SGD's momentum were given: several methods differentiate only SGD."""
-        return super().choose_defaults({"momentum": cls.momentum, **given})
+        return super().apply_presets({"momentum": cls.momentum, **given}, forced)
 
     def training(self) -> Config:
         """The federated run of all institutions."""

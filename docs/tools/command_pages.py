@@ -4,16 +4,11 @@ from __future__ import annotations
 
 import ast
 import re
-from collections.abc import Mapping, Sequence
-from typing import Any
+from collections.abc import Sequence
 
 from decentralized.commands import COMMANDS
-from decentralized.utils.args import Config
-from decentralized.utils.config.defaults import OF_DATA, OF_NETWORKS, QUICK_NETWORKS, RECIPES
 from decentralized.utils.config.fields import GROUPS
-from decentralized.utils.config.network_defaults import FROM_RANDOM_WEIGHTS
-from decentralized.utils.config.pruning_flags import EXCLUDING, PruningConfig
-from decentralized.utils.hub import stay_offline
+from decentralized.utils.config.pruning_flags import PruningConfig
 from docs.tools import ROOT
 from docs.tools.command_flags import Command, Flag, find_command, find_subcommands, read_flags, read_train_flags
 from docs.tools.markdown_text import (
@@ -29,6 +24,7 @@ from docs.tools.markdown_text import (
     quote_all,
     wrap,
 )
+from docs.tools.preset_table import OF_PRUNE, describe_presets
 
 OWN_PAGES = ("train", "prune", "peers", "valuation", "homogeneous", "ledger")  # the other commands are in tools.md
 MOST_NAMED = 30  # a command that shares more flags with main.py than this does not list their names
@@ -60,20 +56,13 @@ You may write dashes instead of underscores in the name of a flag. An unknown fl
 Every command prints its flags with `--help` or `-h`. The commands `train`, `prune`, `grid`, `valuation` and
 `homogeneous` show only their common flags there, and all flags with `--help_all`."""  # noqa: E501
 
-DEPENDENT_DEFAULTS = """\
-## Defaults that depend on other flags
-
-Some data, networks and algorithms have their own defaults. These replace the defaults in the tables above. A flag that
-you give always wins. The table shows the defaults that follow from each choice alone. A run records the values that it
-used in its `config.json`."""
-
 
 def write_command_pages() -> dict[str, str]:
     """Return the text of each page by the name of its file."""
     commands = {name: find_command(name) for name in COMMANDS}
     sections = {name: describe_command(commands[name], "##") for name in OWN_PAGES if name != "train"}
     sections["train"] = describe_train(commands["train"])
-    sections["prune"] += describe_image_defaults(commands["prune"])
+    sections["prune"].append(OF_PRUNE)
     sections["homogeneous"] += describe_paper_flags(commands["homogeneous"])
 
     pages = {"commands.md": write_overview(), "federated.md": write_federated_page()}
@@ -125,7 +114,7 @@ def describe_train(command: Command) -> list[str]:
     )
     blocks = [*format_description(command.parser.description), wrap(hint)]
     blocks += format_groups(list(read_train_flags().values()), "##")
-    return [*blocks, DEPENDENT_DEFAULTS, format_dependent_defaults()]
+    return [*blocks, *describe_presets()]
 
 
 def describe_command(command: Command, level: str) -> list[str]:
@@ -161,18 +150,6 @@ def describe_shared_flags(flags: Sequence[Flag]) -> list[str]:
         return ["This command also takes the [flags of `train`](train.md), as far as they apply to its job."]
     links = [f"[{quote('--' + flag.name)}](train.md#{make_anchor(flag.group)})" for flag in flags]
     return [wrap(f"This command also takes these flags of `train`: {', '.join(links)}.")]
-
-
-def describe_image_defaults(command: Command) -> list[str]:
-    """Return the section on the defaults that main_pruned.py has for images."""
-    assert command.config_class is not None
-    defaults = format_settings(command.config_class.choose_defaults({}))
-    excluding = quote_all(f"--{name}" for name in sorted(EXCLUDING))
-    return [
-        "## Defaults for images",
-        wrap(f"On images, this command trains with other defaults than `train`: {defaults}."),
-        wrap(f"It uses none of these defaults if you give one of the following flags: {excluding}."),
-    ]
 
 
 def describe_paper_flags(command: Command) -> list[str]:
@@ -283,23 +260,3 @@ def join_values(markdown: str) -> str:
         return quote(f"--{name} {value}") if is_value else match[0]
 
     return FLAG_AND_WORD.sub(join_value, markdown)
-
-
-def format_dependent_defaults() -> str:
-    """Return the table of the defaults that follow from one choice of data, network, algorithm or recipe."""
-    cases: list[dict[str, Any]] = [{"dataset_name": name} for name in OF_DATA]
-    cases += [{"model": name} for name in (*OF_NETWORKS, *QUICK_NETWORKS, *FROM_RANDOM_WEIGHTS, "hf:NAME")]
-    cases += [{"model": "resnet18", "pretrained": True}, {"model": "hf:NAME", "trainable": "all"}]
-    cases += [{"trainable": "lora"}, {"partition": "natural"}, {"protocol": "ridge"}]
-    cases += [{"recipe": name} for name in RECIPES]
-    with stay_offline():  # hf:NAME is no network
-        rows = [[format_settings(given), format_settings(Config.choose_defaults(given))] for given in cases]
-    return format_table(["with", "the defaults are"], rows)
-
-
-def format_settings(settings: Mapping[str, Any]) -> str:
-    """Return flags with their values. The value None means that the run chooses one when it has read the data."""
-    parts = []
-    for name, value in settings.items():
-        parts.append(f"`--{name}` from the size of the data" if value is None else quote(f"--{name} {value}"))
-    return ", ".join(parts)

@@ -32,7 +32,8 @@ from decentralized.training.setup.build import build_on_split, make_topology
 from decentralized.training.setup.execution import make_optimizer
 from decentralized.utils.args import Config
 from decentralized.utils.config.conditions import drop_unused_options
-from decentralized.utils.config.defaults import ProvisionalName, choose_network_by_width, choose_table_epochs
+from decentralized.utils.config.defaults import choose_network_by_width, choose_table_epochs
+from decentralized.utils.config.preset_conditions import ProvisionalName
 from decentralized.utils.errors import UsageError
 from decentralized.workers.worker_vision import Fleet
 

@@ -37,8 +37,8 @@ from decentralized.training.core.validation_set import advise_more_validation
 from decentralized.utils.args import Config, ShardFlags
 from decentralized.utils.config import defaults
 from decentralized.utils.config.data_flags import ReaderFlags
-from decentralized.utils.config.defaults import ProvisionalName
 from decentralized.utils.config.fields import select_group
+from decentralized.utils.config.preset_conditions import ProvisionalName
 from decentralized.utils.errors import UsageError, spell_flags
 from decentralized.utils.process.command import compute_once
 from decentralized.utils.process.progress import say_once

@@ -23,8 +23,8 @@ from decentralized.training.core.data_split import load_data
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.protocols import find_derivative_obstacle, load_protocol
 from decentralized.training.scoring import formulas, own_methods
-from decentralized.utils.config.defaults import OF_NETWORKS
 from decentralized.utils.config.network_defaults import is_fine_tuning
+from decentralized.utils.config.presets import OF_NETWORKS
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.errors import UsageError
 from decentralized.utils.registry import AUTO, DEEP_METHOD, EXACT_METHOD, NETWORKS, is_of_user

@@ -54,10 +54,10 @@ from decentralized.training.setup.start_weights import keep_outputs, lengthen_te
 from decentralized.utils.args import Config
 from decentralized.utils.config.algorithm_flags import ShapeFlags
 from decentralized.utils.config.augmentation import resolve_augmentation
-from decentralized.utils.config.defaults import OF_NETWORKS
 from decentralized.utils.config.fields import select_group
-from decentralized.utils.config.network_defaults import choose_fine_tuning, is_fine_tuning, is_hub_fine_tuning
+from decentralized.utils.config.network_defaults import is_fine_tuning, is_hub_fine_tuning
 from decentralized.utils.config.network_flags import SizeFlags
+from decentralized.utils.config.presets import OF_NETWORKS
 from decentralized.utils.digest import digest_tensors
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.machine import cores
@@ -348,7 +348,7 @@ def warn_of_large_rate(config: Config) -> None:
     margin = 4.0
     if is_fine_tuning(vars(config)):
         margin = 1.5  # at twice its rate, a ResNet18 fell back to chance
-        own = choose_fine_tuning({"model": config.model, "optimizer": config.optimizer})
+        own = Config.choose_defaults({"model": config.model, "pretrained": True, "optimizer": config.optimizer})
     if not own or config.trainable != "all" or own.get("optimizer", config.optimizer) != config.optimizer:
         return
     if config.lr * (1 - own.get("momentum", Config.momentum)) > margin * own["lr"] * (1 - config.momentum):

@@ -4,11 +4,8 @@
 2. The record that ``--config`` or ``--stage1_dir`` names (``make_config``). It replaces sources 3 to 5.
 3. The stored run that the command continues. It keeps the defaults of its format (``use_stored_defaults``).
    main_pruned.py also takes its network, optimizer and length (``use_settings_of_run``, ``find_run_of_main``).
-4. The defaults of main_pruned.py for images (``PruningCommand.choose_defaults``). A single flag for the network, the
-   optimizer or the length switches all of them off, and ``use_settings_of_run`` too.
-5. What ``--columns`` implies. Then the defaults of ridge, the recipe, LoRA, the network and the kind of data, in this
-   order (``find_defaults`` in utils/config/defaults.py).
-6. The default of the flag itself (utils/args.py).
+4. The presets (utils/config/presets.py).
+5. The default of the flag itself (utils/args.py).
 
 The data decide what is still open, such as the number of owners or the epochs of a table (``resolve_workers``). A file
 of corrections that has gone is replaced by the run's copy (``use_stored_corrections``). Default ``--methods`` that
@@ -35,8 +32,10 @@ from decentralized.training.storage.stored_corrections import use_stored_correct
 from decentralized.utils.args import Config
 from decentralized.utils.config.from_record import read_recorded, recorded_fields, stage1_at
 from decentralized.utils.config.legacy import rules_begun
+from decentralized.utils.config.origins import remember_flags
 from decentralized.utils.config.parser import Given, as_flags, make_config
-from decentralized.utils.config.pruning_flags import EXCLUDING, IMAGE_DEFAULTS, PruningCommand, PruningConfig
+from decentralized.utils.config.presets import EXCLUDING, IMAGE_DEFAULTS
+from decentralized.utils.config.pruning_flags import PruningCommand, PruningConfig
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.progress import say, say_once
 from decentralized.utils.process.shell_words import quote_word
@@ -49,6 +48,7 @@ C = TypeVar("C", bound=Config)
 def resolve_config(config: C, given: Given, find_folder: Callable[[C], Path] = find_run_folder) -> C:
     """Return the configuration that is run: with the defaults that its stored run began with, and its workers counted.
     ``given``: the flags that it was made of."""
+    remember_flags(type(config), as_flags(type(config), given))
     config = resolve_workers(use_stored_defaults(config, given, find_folder))
     return avoid_other_rules(use_stored_corrections(config, find_folder), find_folder)
 
@@ -69,6 +69,7 @@ def avoid_other_rules(config: C, find_folder: Callable[[C], Path]) -> C:
 
 def resolve_command(config: PruningCommand, given: Given) -> PruningConfig:
     """Return the configuration that trains and scores, with the defaults of the run that the command line names."""
+    remember_flags(type(config), as_flags(type(config), given))
     own = use_model_a(use_settings_of_run(use_stored_defaults(config, given, find_pruning_folder), given))
     own = avoid_other_rules(use_stored_corrections(own, find_pruning_folder), find_pruning_folder)
     own = separate_added_checks(own, find_pruning_folder)
@@ -112,6 +113,7 @@ def find_run_of_main(own: PruningConfig, given: Given) -> PruningConfig | None:
     if has_own and not folder.has_stage2:
         return None
     say(f"stage 1 is the finished run of main.py: {folder}")
+    remember_flags(PruningConfig, flags)
     return plain
 
 

@@ -13,7 +13,6 @@ from decentralized.utils.config.conditions import (
     has_flags_of,
     only,
 )
-from decentralized.utils.config.defaults import RECIPES
 from decentralized.utils.config.fields import (
     BELOW_ONE,
     BITS,
@@ -25,6 +24,7 @@ from decentralized.utils.config.fields import (
     flag,
     flag_group,
 )
+from decentralized.utils.config.presets import GENERAL, RECIPES
 from decentralized.utils.errors import UsageError
 from decentralized.utils.registry import AGGREGATIONS, CHAIN_ORDERS, COMPRESSIONS, NEIGHBOURS, PROTOCOLS, SERVERS
 
@@ -85,7 +85,8 @@ class ProtocolFlags:
         "before it sends its model. Fractions such as 0.5 are allowed", check=POSITIVE, when=IN_EPOCHS,
     )
     worker_weights: str = flag(
-        "equal", help="for algorithms without a server: how much each worker's loss counts. 'equal' gives all workers "
+        GENERAL["worker_weights"],
+        help="for algorithms without a server: how much each worker's loss counts. 'equal' gives all workers "
         "the same weight. 'samples' weights a worker by its number of samples. It is the default with --model "
         "mlp_table, mlp_wide, cnn_quick, resnet_quick or squeezenet_bn, for fine-tuning, for ResNets under gossip with "
         "their default optimizer, and if the workers are named owners (except for time series)",

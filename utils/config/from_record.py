@@ -55,8 +55,8 @@ def file_digests(config: Config) -> dict[str, str]:
 
 
 def read_recorded(path: str) -> dict[str, dict[str, Any]]:
-    """The parts ``config``, ``execution`` and ``files`` of a recorded config.json (a file that holds just the
-    fields will do)."""
+    """The parts ``config``, ``execution``, ``files`` and, if it has them, ``origins`` of a recorded config.json (a file
+    that holds just the fields will do)."""
     data = read_bytes(path, "--config", limit=10**7)
     try:
         content = parse_json(data)
@@ -72,7 +72,8 @@ def read_recorded(path: str) -> dict[str, dict[str, Any]]:
         content = upgraded(Path(path), content)
         if "identity" in content and "execution" not in content:
             content["config"] = {**content["config"], "rules": find_rules(content)}
-        return {name: dict(content.get(name, {})) for name in ("config", "execution", "files")}
+        parts = {name: dict(content.get(name, {})) for name in ("config", "execution", "files")}
+        return parts | ({"origins": dict(content["origins"])} if "origins" in content else {})
     except UsageError:
         raise
     except (ValueError, AttributeError, KeyError, TypeError) as error:

@@ -1,7 +1,4 @@
-"""The defaults of published networks for images, from their weights and from random ones.
-
-They are measured in docs/measurements/networks-results.md.
-"""
+"""The kinds of networks that have defaults of their own (presets.py), and what counts as a fine-tuning."""
 
 from __future__ import annotations
 
@@ -10,54 +7,23 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
+from decentralized.former_names import forward_names
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.command import compute_once
 from decentralized.utils.registry import NETWORKS, PRETRAINED, RECOGNITION, get_reader_name, load
 from decentralized.utils.stored.formats import FORMAT, Rules
 
-FINE_TUNING = {"epochs": 3, "batch_size": 16, "warmup_step": 3}
-FINE_TUNING_SGD = {"lr": 0.004, "momentum": 0.6}
-FINE_TUNING_ADAM = {"lr": 1e-4}
-# The hub's transformers diverge at those rates. Its families with BatchNorm learn better with the usual defaults.
+# The hub's families with BatchNorm learn better with the general defaults than with those of a fine-tuning.
 BATCH_NORM_FAMILIES = re.compile(r"resnet|regnet|mobilenet|mobilevit|efficientnet|levit", re.IGNORECASE)
-HUB_SGD = {"lr": 4e-5, "momentum": 0.6}
-HUB_ADAM = {"lr": 5e-6}
-HUB_FEATURE_LENGTH = 480  # at which a new head learns at those rates; DINOv2's own is about 60, and Swin's 17
+HUB_FEATURE_LENGTH = 480  # at which a new head learns at the presets' rates; DINOv2's own is about 60, and Swin's 17
 HUB_ADAM_GAIN = 8  # a head's speed grows with the length under Adam, but with its square under SGD
-# timm's recipes A1 to A3, its default for ResNets, leave larger weights. A step of the same size changes them less.
-# ResNet50 is unstable at the higher rate.
-LARGE_WEIGHTS = re.compile(r"timm:resnet18d?(\.a[123]_in1k)?")
-LARGE_WEIGHTS_RATE = 0.01
-FROM_RANDOM_WEIGHTS: dict[str, dict[str, Any]] = {
-    "resnet18": {"warmup_step": 10},
-    "resnet34": {"warmup_step": 10},
-    "resnet50": {"warmup_step": 10},
-    "squeezenet": {"warmup_step": 40},
-}
 RESNETS = ("resnet18", "resnet34", "resnet50")
-GOSSIP_RECIPE = {"batch_size": 16, "worker_weights": "samples"}  # of the RESNETS from random weights
 QUICK_NETWORKS = ("cnn_quick", "squeezenet_bn", "resnet_quick")
 
 
 def is_published(model: str) -> bool:
     """Return whether a name means a network of torchvision or timm."""
     return model in PRETRAINED or model.startswith(("torchvision:", "timm:"))
-
-
-def has_gossip_recipe(flags: Mapping[str, Any]) -> bool:
-    """Return whether these flags of a user train a ResNet from random weights by gossip, and leave its optimizer open.
-
-    An optimizer, a rate or a momentum is usually a paper's, and was chosen for the general defaults.
-    """
-    if not Rules(flags.get("rules") or FORMAT).has_resnet_recipe or flags.get("model") not in RESNETS:
-        return False
-    if flags.keys() & {"optimizer", "lr", "momentum"}:
-        return False
-    if flags.get("pretrained") or flags.get("weights") or flags.get("trainable", "all") != "all":
-        return False
-    is_gossip = flags.get("protocol", "gossip") == "gossip" and flags.get("num_workers") != 1
-    # Noise and robust rules are made for steps of equal size, and the privacy of a run depends on its batch.
-    return is_gossip and flags.get("dp_noise") is None and flags.get("aggregation", "mean") == "mean"
 
 
 def is_fine_tuning(flags: Mapping[str, Any]) -> bool:
@@ -95,14 +61,4 @@ def read_hub_family(model: str, rules: Rules) -> str:
         return ""
 
 
-def choose_fine_tuning(flags: Mapping[str, Any]) -> dict[str, Any]:
-    """Return the defaults of a fine-tuning. With more momentum, the rate keeps the effective size of a step."""
-    is_of_hub = flags["model"].startswith("hf:")
-    if flags.get("optimizer") in ("adam", "adamw"):
-        return FINE_TUNING | (HUB_ADAM if is_of_hub else FINE_TUNING_ADAM)
-    defaults = FINE_TUNING | (HUB_SGD if is_of_hub else FINE_TUNING_SGD)
-    if LARGE_WEIGHTS.fullmatch(flags["model"]):
-        defaults["lr"] = LARGE_WEIGHTS_RATE
-    if defaults["momentum"] < flags.get("momentum", 0) < 1:
-        defaults["lr"] = round(defaults["lr"] * (1 - flags["momentum"]) / (1 - defaults["momentum"]), 9)
-    return defaults
+forward_names(__name__)

@@ -308,6 +308,15 @@ def as_flags(config_class: type[Config], given: Given) -> Mapping[str, Any]:
     return given if isinstance(given, Mapping) else read_flags(config_class, given, "")
 
 
+def read_source(config_class: type[Config], given: Mapping[str, Any]) -> tuple[dict[str, Any], dict[str, str] | None]:
+    """Return the settings of the record that the flags name, if any, and their origins if it has them."""
+    source = given.get("config") or _stage1_record(given)
+    if source is None:
+        return {}, None
+    record = read_recorded(source)
+    return recorded_fields(source, record, config_class), record.get("origins")
+
+
 def make_config(config_class: type[C], given: Mapping[str, Any], varied: bool = False) -> C:
     """Return the configuration of the ``given`` flags, with the defaults or the record that they imply. ``varied``:
     what comes out is changed before it is run, so whether a flag counts is not known yet. Raises :class:`UsageError` on
@@ -322,7 +331,7 @@ def make_config(config_class: type[C], given: Mapping[str, Any], varied: bool = 
         record = read_recorded(source)
         flag = name_flag("config" if "config" in given else "stage1_dir")
         recorded = recorded_fields(f"{flag} {source}", record, config_class)
-        given = divide_flags(given, recorded)
+        given = divide_flags(given, recorded, record.get("origins"))
         recorded |= choose_concentration(given, recorded)
         if "config" not in given and record["config"].get("engine") == "auto" and recorded.get("batch_parts") == 1:
             recorded["engine"] = "auto"  # each stored stage keeps its own

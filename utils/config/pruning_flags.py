@@ -5,14 +5,14 @@ from __future__ import annotations
 import contextlib
 import os
 import re
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
+from decentralized.former_names import forward_names
 from decentralized.utils.args import Config
 from decentralized.utils.config import RELEASED
 from decentralized.utils.config.conditions import list_later_takers, list_training_takers, select_taken
-from decentralized.utils.config.defaults import OF_DATA
 from decentralized.utils.config.fields import (
     FRACTION,
     NOT_NEGATIVE,
@@ -28,6 +28,7 @@ from decentralized.utils.config.fields import (
     where,
 )
 from decentralized.utils.config.from_record import recorded_fields
+from decentralized.utils.config.presets import IMAGE_DEFAULTS, OF_A_NETWORK
 from decentralized.utils.errors import UsageError, unknown_name
 from decentralized.utils.registry import (
     AUTO,
@@ -40,30 +41,15 @@ from decentralized.utils.registry import (
     PRUNINGS,
     SELECTION_RULES,
     Share,
-    get_reader_name,
     get_selection_entry,
     import_place,
     list_selections,
 )
-from decentralized.utils.stored.formats import FORMAT, Rules
 from decentralized.utils.user_code import format_options, is_own, parse_options, short
 
-# How the command main_pruned.py trains on images: scores predict this training (docs/manual/influence.md). All of it,
-# or nothing.
-IMAGE_DEFAULTS = {"model": "cnn_smooth_stem", "batch_size": 8, "lr": 0.004, "wd": 0.02, "epochs": 20}
-EXCLUDING = {  # flags that choose another network, optimizer or length: none of these defaults is taken beside them
-    *IMAGE_DEFAULTS, "model_A", "model_B", "pretrained", "weights", "optimizer", "momentum", "restarts", "milestones",
-    "recipe",
-}  # fmt: skip
-OF_A_NETWORK = (  # the settings that --model_B does not take from stage 1
-    "optimizer", "lr", "momentum", "eps", "wd", "batch_size", "epochs", "warmup_step", "worker_weights", "pretrained",
-    "trainable", "image_size", "photo_augment", "scheduler",
-)  # fmt: skip
-NOT_IMAGES = {*OF_DATA, "audiofolder"}
-
+OF_SCORES = ("objective", "target", "dice_hops", "dice_rounds", "delete_checkpoints", "kfac_checkpoints", "if_backend")
 SCORING_FLAGS = {  # which also count where --stage 1 only computes scores
-    "pruning_algorithm", "methods", "dice_hops", "dice_rounds", "delete_checkpoints", "if_backend", "target",
-    "objective", "memory_gb", "kfac_checkpoints", "score_formula",
+    *OF_SCORES, "pruning_algorithm", "methods", "memory_gb", "score_formula",
 }  # fmt: skip
 
 # The methods with two formulas, and the flags that only their published one has
@@ -618,18 +604,7 @@ class PruningCommand(PruningConfig):
     """The flags as the command line of ``main_pruned.py`` takes them: with a default network for images whose scores
     predict retraining. (Programs that make or parse a :class:`PruningConfig` keep the defaults of ``main.py``.)"""
 
-    image_defaults = IMAGE_DEFAULTS  # for --help
-
-    @classmethod
-    def choose_defaults(cls, given: Mapping[str, Any]) -> dict[str, Any]:
-        """Also the defaults for images, where no flag that they would not fit is ``given``."""
-        rules, defaults = Rules(given.get("rules") or FORMAT), super().choose_defaults(given)
-        recognized = defaults.get("dataset_name") if rules.has_defaults_of_recognized else None
-        name = given.get("dataset_name", recognized)
-        is_other_data = get_reader_name(name) in NOT_IMAGES
-        if not rules.has_image_defaults_to_score or given.keys() & EXCLUDING or is_other_data:
-            return defaults
-        return defaults | IMAGE_DEFAULTS
+    image_defaults = IMAGE_DEFAULTS  # by which the presets and --help know this command
 
 
 def check_judge_name(name: str | None) -> None:
@@ -665,3 +640,6 @@ def check_target(target: str, num_workers: int | None) -> None:
         raise UsageError(
             f"unknown --target '{target}': use nodes, consensus or worker:K with K from 0 to {most - 1}."
         )
+
+
+forward_names(__name__)

@@ -265,6 +265,11 @@ def restore_settings() -> Iterator[None]:
             _changed_settings = outer
 
 
+def is_in_command() -> bool:
+    """Return whether a command or a call of the Python API is running."""
+    return _changed_settings is not None
+
+
 def undo_at_end(undo: Callable[[], object]) -> None:
     """Call ``undo`` when the running command ends: it restores a setting of the process. Without a command the setting
     is that of a program which calls the project's functions, and stays."""

@@ -8,9 +8,9 @@ from collections.abc import Sequence
 
 from decentralized.utils.args import Config
 from decentralized.utils.config.conditions import without_effect
-from decentralized.utils.config.defaults import find_defaults
-from decentralized.utils.config.pruning_flags import IMAGE_DEFAULTS
+from decentralized.utils.config.legacy import guess_is_default
 from decentralized.utils.errors import UsageError
+from decentralized.utils.stored.origin_names import COMPUTED, GIVEN
 from decentralized.visualization.drawing.measures import setting_text
 from decentralized.visualization.reading.run_rows import MACHINE, Row, differing, number_data
 
@@ -114,15 +114,9 @@ def _is_default(row: Row, name: str) -> bool:
     """Return whether a setting has the value that follows from the data, the network and the algorithm of a run."""
     if name not in DEFAULTS or name in LEADING:
         return False
-    if name == "concentration" and row.config[name] == row.config.get("alpha"):
-        return True
-    has_image_defaults = row.config.get("model") == IMAGE_DEFAULTS["model"]  # of main_pruned.py
-    if has_image_defaults and name in IMAGE_DEFAULTS and row.config[name] == IMAGE_DEFAULTS[name]:
-        return True
-    causes = [key for key in (*LEADING, "pretrained", "trainable", "rules", "epochs") if key in row.config]
-    causes = [key for key in causes if key != name]
+    if row.origins is not None:
+        return row.origins.get(name) not in (GIVEN, COMPUTED)
     try:
-        needed, suitable = find_defaults({key: row.config[key] for key in causes})
+        return guess_is_default(row.config, name)
     except UNREADABLE:
         return False
-    return bool(row.config[name] == (DEFAULTS | suitable | needed)[name])
