@@ -55,6 +55,7 @@ from decentralized.training.labels.checked_run import has_photographs
 from decentralized.training.labels.label_check import judge_in_two_fits
 from decentralized.training.labels.sample_record import SampleRecord
 from decentralized.training.measuring.final_result import write_model
+from decentralized.training.measuring.run_length import get_asked_epochs
 from decentralized.training.protocols import find_derivative_obstacle, load_protocol
 from decentralized.training.storage.known_judges import find_entry
 from decentralized.training.trainer import Trainer
@@ -197,7 +198,7 @@ def run_pruning(owner: OwnerRun, pruning: Pruning, requests: Mapping[int, Reques
         notes += lines
 
     # 3. Train stage 2 and its controls, unless stage 1 stands for them.
-    epochs = read_result(owner.run.stage1)["epochs"]
+    epochs = get_asked_epochs(read_result(owner.run.stage1))
     models, controls = [model_1D], {}
     for place, training in enumerate(plan_trainings(job, epochs, pruning, selection, counts_N, corrected)):
         method, second_job = training.data.origin.method, derive_job(job, training, model_1D)

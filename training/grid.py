@@ -29,6 +29,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
+from decentralized.training.grid_fairness import warn_of_unequal_cells
 from decentralized.utils.args import Config
 from decentralized.utils.config.conditions import (
     check_given,
@@ -39,11 +40,12 @@ from decentralized.utils.config.conditions import (
     select_taken,
     without_effect,
 )
-from decentralized.utils.config.defaults import ProvisionalName
 from decentralized.utils.config.fields import flag, marked, read_type_hints, where
 from decentralized.utils.config.from_record import absolute
 from decentralized.utils.config.legacy import rules_begun
+from decentralized.utils.config.origins import remember_flags
 from decentralized.utils.config.parser import make_parser, parse, read_flags
+from decentralized.utils.config.preset_conditions import ProvisionalName
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.command import (
     command,
@@ -271,6 +273,7 @@ def main(argv: list[str]) -> int:
 
 def train_grid(axes: dict[str, list[str]], cells: Sequence[Cell]) -> int:
     """Train or list the cells, and return the exit code."""
+    warn_of_unequal_cells(cells)
     if cells[0].config.list:
         print("\n".join(map(command_of, cells)))
         return 0
@@ -329,6 +332,7 @@ def try_cells(cells: Sequence[Cell], run_cell: RunCell) -> tuple[dict[str, Any],
         for k, cell in enumerate(cells):
             with within(f"run {k + 1} of {len(cells)}: {cell.name}"):
                 try:
+                    remember_flags(type(cell.config), read_flags(type(cell.config), cell.words, ""))
                     with refuse_without_memory():
                         results[cell.name] = run_cell(cell.config)
                 except UsageError as error:
@@ -401,7 +405,8 @@ def run_text(run_cell: RunCell, kind: type[Config], text: str) -> str:
     flags = {name: tuple(value) if isinstance(value, list) else value for name, value in task["own"].items()}
     with restore_settings(), warnings.catch_warnings(record=True) as seen, contextlib.redirect_stderr(io.StringIO()):
         try:
-            read_flags(kind, task["words"], "")  # which allows the code that the user has named
+            given = read_flags(kind, task["words"], "")  # which allows the code that the user has named
+            remember_flags(kind, given)
             with refuse_without_memory():
                 answer = {"result": run_cell(kind(**flags))}
         except UsageError as error:

@@ -15,6 +15,8 @@ from decentralized.networks.own_forms import has_one_logit
 from decentralized.networks.own_outputs import find_selected_output
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.core.validation_set import say_unused_fraction
+from decentralized.training.measuring.run_length import count_true_epochs
+from decentralized.training.protocols import load_protocol
 from decentralized.training.setup.adaptation import describe_adaptation
 from decentralized.training.setup.build import describe
 from decentralized.training.setup.mixed_precision import estimate_time_factor, suggest_amp
@@ -23,7 +25,7 @@ from decentralized.training.storage.described_columns import say_columns, write_
 from decentralized.training.storage.listed_copies import list_data_notes, say_copy_groups, write_copies
 from decentralized.training.storage.stored_corrections import store_corrections
 from decentralized.utils.config.conditions import asks_graph
-from decentralized.utils.config.defaults import describe_chosen_optimizer
+from decentralized.utils.config.origins import describe_presets, find_origins, trace_presets
 from decentralized.utils.process.progress import say_changes, say_once
 from decentralized.utils.registry import NETWORKS, is_of_user, is_published_data
 from decentralized.utils.stored.folder_reader import RunFolder
@@ -56,6 +58,8 @@ def write_record(job: Job, run_dir: Path, shards: Sequence[Tensor], notes: Mappi
         write_tensors(folder.places_path, {"places": data.checks.place_s})
     if job.corruption:
         write_json(folder.corruption_path, job.corruption)
+    if (origins := find_origins(job.config)) is not None:
+        notes = {"origins": origins, **notes}
     # Last: a folder with this file is a run, whole but for its training.
     write_json(folder.config_path, {**describe(job), **notes})
 
@@ -78,8 +82,8 @@ def introduce_run(job: Job, rounds: int, run_dir: Path) -> None:
         is_like_stage1 = RunFolder(run_dir).is_stage2 and not getattr(job.config, "model_B", None)
         if not RunFolder(run_dir).is_alone and not is_like_stage1:
             say_changes(describe_job(job, rounds))
-        if optimizer_line := describe_chosen_optimizer(vars(job.config)):
-            say_once(optimizer_line)
+            for line in describe_presets(job.config, trace_presets(job.config)):
+                say_once(line)
         if job.config.model == "squeezenet" and not (job.config.pretrained or job.config.weights):
             say_once("from random weights, --model squeezenet_bn learns much faster than squeezenet")
         if adaptation_line := describe_adaptation(job):
@@ -211,7 +215,8 @@ def describe_training(job: Job, rounds: int) -> str:
         line = "one model on all samples"
     elif config.num_workers > 1 and asks_graph(config):
         line += f" (graph: {config.mode})"
-    line += f", {count_noun(config.epochs, 'epoch')} in {count_noun(rounds, 'round')}"
+    epochs = float(f"{count_true_epochs(job, load_protocol(config)):.4g}")
+    line += f", {count_noun(epochs, 'epoch')} in {count_noun(rounds, 'round')}"
     if config.loss:
         line += f", loss {config.loss}"
         if job.dataset.task.kind == "regression":

@@ -69,7 +69,7 @@ def prepare_run(
     check_algorithm(job)
     check(job)
     if stored is None:
-        delete_run(run_dir)
+        delete_run(run_dir, successor=job.identity["digest"])
         return job
     distributed.run_on_rank_0(lambda: check_same_run(run_dir, job))
     if stored.config.epochs < config.epochs:

@@ -14,6 +14,7 @@ import copy
 import dataclasses
 import math
 import time
+import warnings
 from collections.abc import Iterator, Mapping, Sequence
 from functools import partial
 from pathlib import Path
@@ -25,7 +26,7 @@ from torch import Tensor
 from decentralized.data.core.batches import Samples
 from decentralized.training import ending
 from decentralized.training.core.prepared_job import Job
-from decentralized.training.measuring import best_round, evaluation_plan
+from decentralized.training.measuring import best_round, evaluation_plan, run_length
 from decentralized.training.measuring.final_result import save_result
 from decentralized.training.measuring.observers import Observer, observers_of
 from decentralized.training.measuring.round_losses import LateLosses, WorkerFailed, advise_after_failure
@@ -83,10 +84,13 @@ class Trainer:
         job = follow_stored_rules(job, run_dir)
         self.job, self.config, self.run_dir, self.notes = job, job.config, run_dir, notes or {}
         self.participants = participants or find_participants()
+        self.is_stage2 = RunFolder(run_dir).is_stage2
         self.lead = self.participants.is_lead
         self.sees_all_workers = self.participants.sees_all_workers
         self.protocol = self.participants.load_protocol(job)
         self.rounds = self.protocol.rounds(job)
+        has_true_length = job.execution.rules.has_true_length
+        self.epochs = run_length.count_true_epochs(job, self.protocol) if has_true_length else self.config.epochs
         self.stop_after = min(self.rounds, self.config.max_rounds or self.rounds)
         if is_finished is None:
             is_finished = self.participants.run_on_lead(lambda: is_run_finished(run_dir, self.stop_after))
@@ -176,7 +180,7 @@ class Trainer:
         loss, results = validate()
         line = {
             "round": self.done,
-            "epoch": self.config.epochs * self.done / self.rounds,
+            "epoch": self.epochs * self.done / self.rounds,
             "lr": lr,
             "train_loss": sum(self._losses) / len(self._losses) if self._losses else None,
             **results,
@@ -219,6 +223,8 @@ class Trainer:
             self._record()
             self.participants.introduce_run(self.job, self.rounds, self.run_dir)
             self.job.warn_of_schedule(self.rounds, self.stop_after)
+            for surprise in run_length.list_surprises(self.job, self.protocol, self.evaluations.every, self.is_stage2):
+                warnings.warn(surprise, stacklevel=2)
             for leftover in self.run_dir.rglob(".*.tmp"):  # of a kill while writing
                 leftover.unlink()
         self.job.decisions.pop(BEST_ROUND, None)  # of another training of this job

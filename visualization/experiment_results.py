@@ -43,8 +43,13 @@ class Entry:
     @property
     def label(self) -> str:
         """Return the name of its column in the printed table, and of its curve."""
+        return sentences.spell_method(self.method, self.is_centred)
+
+    @property
+    def is_centred(self) -> bool | None:
+        """Return whether DICE or Delete has used the centred formula; None for other methods."""
         formulas = {record.get("is_centred") for record in self.records_S} - {None}
-        return sentences.spell_method(self.method, formulas.pop() if len(formulas) == 1 else None)
+        return formulas.pop() if len(formulas) == 1 else None
 
     @property
     def values_S(self) -> list[float]:

@@ -218,6 +218,8 @@ def write_csv(path: Path, settings: Sequence[Setting]) -> None:
                 row[f"{name} kept"] = entry.share
             if entry.flipped is not None:
                 row[f"{name} flipped"] = entry.flipped
+            if entry.is_centred is not None:
+                row[f"{name} formula"] = sentences.spell_formula(entry.is_centred)
             if entry.p_value is not None:
                 row[f"{name} Holm p"] = entry.p_value
         rows.append(row)

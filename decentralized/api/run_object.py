@@ -57,14 +57,17 @@ from decentralized.training.scoring.stage1 import Stage1, open_finished_run, ope
 from decentralized.training.storage import checkpoint
 from decentralized.training.storage.resolve import find_pruning_folder
 from decentralized.training.storage.run_folder import lock_run_folder
+from decentralized.utils.args import Config
 from decentralized.utils.config.conditions import asks_graph
-from decentralized.utils.config.parser import parse
+from decentralized.utils.config.origins import remember_flags
+from decentralized.utils.config.parser import parse, read_flags
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.errors import UsageError, unknown_name
 from decentralized.utils.process.progress import say
 from decentralized.utils.registry import BASELINES, OF_OBJECT, Share, knows
 from decentralized.utils.stored import sentences
 from decentralized.utils.stored.folder_reader import RunFolder
+from decentralized.utils.stored.origin_names import DEFAULT, UNKNOWN
 from decentralized.utils.stored.run_files import read_json, read_metrics, read_partition, read_result
 from decentralized.utils.stored.run_result import Result
 from decentralized.utils.stored.stage_folders import is_stage, seeds_of, stages_of
@@ -173,6 +176,18 @@ class Run:
     def config(self) -> dict[str, Any]:
         """Return the value of every flag of the run."""
         return self.record["config"]
+
+    @property
+    def origins(self) -> dict[str, str]:
+        """Return where each setting that changes results comes from.
+
+        An origin is ``"given"``, ``"default"``, the name of a preset, or ``"computed"`` from the data or an earlier
+        stage. In a run of an older version, all are ``"unknown"``.
+        """
+        names = [name for name in Config().changing_results() if name in self.config]
+        if "origins" not in self.record:
+            return dict.fromkeys(names, UNKNOWN)
+        return {name: self.record["origins"].get(name, DEFAULT) for name in names}
 
     @cached_property
     def history(self) -> pd.DataFrame:
@@ -419,6 +434,7 @@ class Run:
             record = prune(stage1, method, keep, reuse=True)
             if not stage1.config.quiet:
                 advice = sentences.suggest_pruning(record, record["ratio"])
+                advice.append(sentences.advise_score_control(record | {"control_flags": None}, self.stage))
                 for line in filter(None, [sentences.describe_growing_cost(record, record["ratio"]), *advice]):
                     say(line)
             if sentences.is_unchanged(record):
@@ -462,6 +478,7 @@ class Run:
             words = make_arguments(register_ideas({"stage1_dir": self.stage, **flags}), PruningConfig)
             self._check_objects(data="dataset_name", model="model", protocol="protocol")
             config = parse(PruningConfig, words, "")
+            remember_flags(PruningConfig, read_flags(PruningConfig, words, ""))
             check_student_inputs(flags.get("model_B"), config)
             with lock_run_folder(find_pruning_folder(config)):
                 if has_own_code(config):

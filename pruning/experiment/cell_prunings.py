@@ -33,6 +33,7 @@ from decentralized.training.labels.label_listing import list_caveats
 from decentralized.training.labels.record_store import load_record
 from decentralized.training.labels.refit.picked_checks import has_picked_checks
 from decentralized.training.measuring.guessing import is_guessing
+from decentralized.training.scoring.formulas import has_two_formulas, is_centred
 from decentralized.training.scoring.own_methods import (
     digest_method,
     digest_selection,
@@ -61,6 +62,7 @@ from decentralized.utils.stored.sentences import (
     describe_stage2_training,
     get_selection,
     is_unchanged,
+    spell_formula,
     spell_method,
 )
 from decentralized.utils.user_code import allow_all, is_own
@@ -100,6 +102,13 @@ class Prunings:
         else:
             methods = [pruning.prunes_by for pruning in self.configure(config)]
         return [method for method in dict.fromkeys(methods) if method not in (None, *UNSCORED)]
+
+    def find_formula(self, config: PruningConfig) -> dict[str, str]:
+        """Return the formula of DICE and Delete in a cell, by its flag; nothing if the cell has neither."""
+        methods = list(filter(has_two_formulas, self.list_methods(config)))
+        if not methods:
+            return {}
+        return {"score_formula": spell_formula(any(is_centred(config, method) for method in methods))}
 
     def count_trainings(self, config: PruningConfig) -> int:
         """Return how many runs a cell stores."""

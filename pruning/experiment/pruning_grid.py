@@ -17,6 +17,7 @@ from decentralized.pruning.experiment.cell_prunings import Prunings
 from decentralized.pruning.experiment.reused_runs import reuse_runs
 from decentralized.pruning.outputs.score_table import join_score_tables
 from decentralized.training import grid
+from decentralized.training.grid_fairness import warn_of_unequal_cells
 from decentralized.training.grid_plan import name_grid, plan_cells
 from decentralized.training.runner import follow_first_seed
 from decentralized.training.storage.resolve import find_pruning_folder, resolve_command
@@ -95,6 +96,7 @@ def run_plan(plan: Plan, command: str, is_in_process: bool = False) -> tuple[Pat
     config = plan.cells[0].config
     trainings = prunings.count_trainings(config)
     cost = prunings.estimate_cost(config)
+    warn_of_unequal_cells(plan.cells, prunings.find_formula)
     with lock_run_folder(folder):
         cells = plan_cells(plan.cells, trainings, cost, prunings.count_finished, prunings.introduce, is_in_process)
         results = grid.run_cells(cells, prunings.run_cell)

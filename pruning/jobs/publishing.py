@@ -24,6 +24,7 @@ from decentralized.utils.stored.run_result import Metric
 from decentralized.utils.stored.score_files import name_with_formula
 from decentralized.utils.stored.sentences import (
     WORSE,
+    advise_score_control,
     announce_drawing,
     describe_comparison,
     describe_old_report,
@@ -62,6 +63,8 @@ def publish_run(stage1: FinishedRun, results: dict[str, Any], check: SampleRecor
 def print_comparison(stage1: FinishedRun, comparison: dict[str, Any], smaller: dict[str, Any] | None) -> None:
     """Print the table, the verdict and the new models. ``smaller``: the comparison of a further share."""
     print(describe_comparison(comparison, has_advice(stage1), smaller))
+    if has_advice(stage1) and (advice := advise_score_control(smaller or comparison, stage1.run_dir)):
+        print(advice)
     print(describe_new_model(stage1, comparison))
     if setback := describe_setback(stage1, comparison):
         print(setback)

@@ -30,8 +30,13 @@ def summarize_comparisons(
 ) -> str:
     """Write the comparison over seeds, and return it as lines. ``smaller``: the comparisons of a further share."""
     of_smaller = merge_comparisons(folder, smaller) if len(smaller) == len(records) else None
-    table = sentences.describe_comparison(merge_comparisons(folder, records), smaller=of_smaller)
-    return f"mean and standard deviation of {len(records)} seeds:\n{table}"
+    record = merge_comparisons(folder, records)
+    lines = [
+        f"mean and standard deviation of {len(records)} seeds:",
+        sentences.describe_comparison(record, smaller=of_smaller),
+        sentences.advise_score_control(record, folder),
+    ]
+    return "\n".join(filter(None, lines))
 
 
 def merge_comparisons(folder: Path, records: Sequence[dict[str, Any]]) -> dict[str, Any]:
@@ -126,6 +131,7 @@ def merge_refits(records: Sequence[dict[str, Any]]) -> dict[str, Any]:
 def merge_conditions(records: Sequence[dict[str, Any]]) -> dict[str, Any]:
     """Return what the comparisons or sweeps of several seeds say of how samples were selected and trained on."""
     of_all = "selection models is_distilled is_centred is_continued is_auto is_reweighted check_failure".split()
+    of_all.append("control_flags")
     merged = {name: one[name] for one in reversed(records) for name in of_all if name in one}
     if judged := [one for one in records if "judge" in one]:
         merged["judge"] = judged[0]["judge"]

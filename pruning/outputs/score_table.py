@@ -17,6 +17,7 @@ import numpy as np
 
 from decentralized.training.labels.legacy import narrow_wrong_labels
 from decentralized.training.labels.record_store import read_record
+from decentralized.training.scoring.formulas import has_two_formulas, strip_formula
 from decentralized.training.scoring.own_methods import strip_code
 from decentralized.training.scoring.stage1 import Stage1
 from decentralized.training.storage.listed_copies import name_labels
@@ -24,6 +25,7 @@ from decentralized.utils.errors import UsageError
 from decentralized.utils.stored.folder_reader import SAMPLE_COLUMNS, RunFolder
 from decentralized.utils.stored.run_files import read_partition
 from decentralized.utils.stored.score_files import read_scores, strip_digest
+from decentralized.utils.stored.sentences import spell_formula
 from decentralized.visualization.reading.sample_scores import owners_of
 from decentralized.visualization.spreadsheet import write_table
 
@@ -40,7 +42,7 @@ def write_score_table(stage1: Stage1) -> Path:
     if flipped := stage1.job.corruption.get("flipped"):
         columns["is_flipped"] = np.isin(ids, flipped).tolist()
 
-    codes = {}
+    codes, formulas = {}, {}
     for path in folder.list_scores():
         if strip_digest(path.stem) in ("random", folder.edges_path.stem):
             continue
@@ -51,6 +53,8 @@ def write_score_table(stage1: Stage1) -> Path:
                 fold = stored["settings"].get("fold")
                 name = f"{strip_digest(path.stem)}_fold{fold[0] + 1}of{fold[1]}" if fold else path.stem
                 columns[f"score_{name}"] = stored["scores"][stored["sample_id"].argsort()].tolist()
+                if has_two_formulas(strip_formula(strip_digest(path.stem))):
+                    formulas[f"formula_{name}"] = spell_formula(stored["settings"].get("options", {}).get("is_centred"))
     record = read_record(stage1)
     has_all_marks = stage1.job.execution.rules.has_all_wrong_labels_in_scores
     for method in [name for name in codes if name in record.harm]:  # it has pruned by triage
@@ -68,6 +72,7 @@ def write_score_table(stage1: Stage1) -> Path:
                 continue
             column = stage.path.name.replace(name, strip_code(name), 1).replace("stage2", "kept", 1)
             columns[column] = np.isin(ids, np.concatenate(read_partition(stage.path))).tolist()
+    columns |= {name: [formula] * len(ids) for name, formula in formulas.items()}
 
     path = folder.locate_score_table()
     write_table(path, [list(columns), *zip(*columns.values(), strict=True)])

@@ -28,9 +28,10 @@ from decentralized.pruning.stage2.stage2_settings import read_basis
 from decentralized.training.scoring.own_methods import digest_method, label_method, strip_code
 from decentralized.training.scoring.stage1 import FinishedRun, Stage1
 from decentralized.training.storage import stored_run
-from decentralized.training.storage.resolve import find_pruning_folder
+from decentralized.training.storage.resolve import find_pruning_folder, use_model_a
 from decentralized.training.storage.run_folder import format_name
-from decentralized.utils.config.pruning_flags import PruningConfig
+from decentralized.utils.config.from_record import stage1_at
+from decentralized.utils.config.pruning_flags import OF_SCORES, PruningConfig
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.progress import say
 from decentralized.utils.registry import AUTO, Share, get_selection_entry
@@ -194,8 +195,21 @@ def check_stage2(config: PruningConfig) -> None:
     if config.prunes_by and not is_decided and config.selection is None and not config.check_with:
         folder, code = find_pruning_folder(config), digest_method(config.prunes_by)
         _, run_dir = locate_pruning(config, folder, config.prunes_by, config.train_ratio, code)
-        if not is_only_control(run_dir):
+        if not is_only_control(run_dir) and not has_other_settings(config, run_dir):
             stored_run.is_continued(config, run_dir)
+
+
+def has_other_settings(config: PruningConfig, run_dir: Path) -> bool:
+    """Return whether a stored stage 2 or its stage 1 was made with other flags, so that ``--resume`` would not help."""
+    stage1 = stage1_at(config.stage1_dir) if config.stage1_dir else RunFolder(run_dir.parent).stage1.path
+    if not (RunFolder(run_dir).has_run and RunFolder(stage1).has_run):
+        return False
+    stored = RunFolder(run_dir).read_setup()["config"]
+    if any(getattr(config, name) not in (None, stored.get(name)) for name in OF_SCORES):
+        return True
+    record = stored_run.read_run_record(stage1)
+    asked = stored_run.use_stored_length(use_model_a(config), record["config"])
+    return bool(stored_run.list_other_settings(asked, record))
 
 
 def decide_on_resume(config: PruningConfig, run_dir: Path, pruning: dict[str, Any], reuse: bool) -> PruningConfig:
@@ -203,8 +217,9 @@ def decide_on_resume(config: PruningConfig, run_dir: Path, pruning: dict[str, An
     Raise :class:`UsageError` where ``--resume`` would continue another pruning."""
     folder, stored = RunFolder(run_dir), read_pruning(run_dir)
     if stored is None or not is_same_pruning(stored, pruning):
-        if folder.has_run and config.resume:
-            raise UsageError(f"{run_dir} was pruned with other settings: replace it with --overwrite.")
+        if folder.has_run and not config.overwrite:
+            remedy = f"replace it with --overwrite, or {stored_run.advise_other_run(config, run_dir)}"
+            raise UsageError(f"{run_dir} was pruned with other settings: {remedy}.")
         return config
     if any(stored.get(key, pruning.get(key)) != pruning.get(key) for key in OF_CODE):
         write_json(folder.config_path, read_json(folder.config_path) | {"pruning": pruning})

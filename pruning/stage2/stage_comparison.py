@@ -18,6 +18,7 @@ from decentralized.data.tasks.task import Task
 from decentralized.pruning.rules.stored_harm import explain_missing_harm
 from decentralized.pruning.stage2.folders import comparison_name, find_stage2, label_judge
 from decentralized.pruning.stage2.losing_groups import find_losers, list_missed_classes
+from decentralized.pruning.stage2.score_control import list_control_flags
 from decentralized.pruning.stage2.stage2_record import (
     count_steps_and_folds,
     describe_check_failure,
@@ -30,6 +31,7 @@ from decentralized.training.labels.record_store import load_record
 from decentralized.training.labels.refit.picked_checks import has_picked_checks
 from decentralized.training.measuring.final_result import measure_lead
 from decentralized.training.measuring.guessing import is_guessing
+from decentralized.training.measuring.run_length import get_asked_epochs
 from decentralized.training.scoring.own_methods import describe_formula
 from decentralized.training.scoring.reliability import doubt_pruning_scores
 from decentralized.training.scoring.stage1 import FinishedRun, Stage1
@@ -38,7 +40,7 @@ from decentralized.utils.registry import AUTO, Share
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_files import read_partition, read_predictions, read_result, write_json
 from decentralized.utils.stored.run_result import BESIDE, Interval, Metric, Result
-from decentralized.utils.stored.sentences import UNSCORED, describe_verdict, is_unchanged
+from decentralized.utils.stored.sentences import UNSCORED, describe_verdict, has_joint_causes, is_unchanged
 from decentralized.utils.user_code import is_own, short
 
 Predictions = tuple[np.ndarray, np.ndarray, np.ndarray]
@@ -110,6 +112,8 @@ def compare_stages(
         record["runs"]["equal_steps"] = [_name_stage(equal_steps[1], stage1.folder)]
     if isinstance(stage1, Stage1) and method not in UNSCORED and ratio != 1:
         record |= explain_missing_harm(stage1, method, ratio)
+        if has_joint_causes(record):
+            record["control_flags"] = list_control_flags(stage1, ratio)
         if doubt := doubt_pruning_scores(stage1, method):
             record["doubt"] = doubt
     record |= describe_judging(stage1, method, ratio)
@@ -172,8 +176,8 @@ def describe_training_change(stage1: FinishedRun) -> dict[str, Any]:
     course = resolve_course(stage1)
     if course.is_continued:
         changes["is_continued"] = True
-    if course.is_continued or course.epochs not in (None, stage1.summary["epochs"]):
-        changes["epochs"] = [stage1.summary["epochs"], course.epochs]
+    if course.is_continued or course.epochs not in (None, get_asked_epochs(stage1.summary)):
+        changes["epochs"] = [get_asked_epochs(stage1.summary), course.epochs]
     elif not config.stage2_epochs and (epochs := config.changes_for_model_b.get("epochs")):
         changes["epochs"] = [config.epochs, epochs]  # also equal ones: with other batches, the rounds differ
     if config.model_B and config.model_B != config.model:

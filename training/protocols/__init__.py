@@ -190,6 +190,10 @@ class Protocol(ABC):
     def rounds(self, job: Job) -> int:
         """Return how many rounds the run has."""
 
+    def count_needed_rounds(self, job: Job) -> float:
+        """Return the rounds that ``--epochs`` amount to, before they are rounded up."""
+        return self.rounds(job)
+
     @abstractmethod
     def plan(self, job: Job, r: int) -> RoundPlan:
         """Return what happens in round ``r``."""

@@ -35,7 +35,11 @@ class Chained(Protocol):
 
     def rounds(self, job: Job) -> int:
         """Return the number of hops; N of them with E local epochs each are E epochs."""
-        return max(1, math.ceil(job.config.epochs * job.config.num_workers / job.config.local_epochs))
+        return max(1, math.ceil(self.count_needed_rounds(job)))
+
+    def count_needed_rounds(self, job: Job) -> float:
+        """Return these rounds before they are rounded up."""
+        return job.config.epochs * job.config.num_workers / job.config.local_epochs
 
     def workers_at_once(self, config: Config) -> int:
         """Return 1: the worker of this hop."""

@@ -49,7 +49,11 @@ class Gossip(Protocol):
 
     def rounds(self, job: Job) -> int:
         """Return as many rounds as ``epochs`` take; an epoch is ceil(n / (N B)) steps."""
-        return math.ceil(job.total_steps / job.config.local_steps)
+        return math.ceil(self.count_needed_rounds(job))
+
+    def count_needed_rounds(self, job: Job) -> float:
+        """Return these rounds before they are rounded up."""
+        return job.total_steps / job.config.local_steps
 
     def mixing(self, job: Job, r: int) -> sparse.csr_array | None:
         """Return the matrix [N, N] with which the workers average in round r, or None if they send no messages.

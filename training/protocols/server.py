@@ -51,8 +51,12 @@ class FedAvg(Protocol):
 
     def rounds(self, job: Job) -> int:
         """Return epochs / (E share): a round gives E epochs to the sampled share of the data."""
+        return max(1, math.ceil(self.count_needed_rounds(job)))
+
+    def count_needed_rounds(self, job: Job) -> float:
+        """Return these rounds before they are rounded up."""
         share = count_sampled_workers(job.config) / job.config.num_workers
-        return max(1, math.ceil(job.config.epochs / (job.config.local_epochs * share)))
+        return job.config.epochs / (job.config.local_epochs * share)
 
     def workers_at_once(self, config: Config) -> int:
         """Return how many workers are sampled."""
@@ -309,8 +313,12 @@ class FedAsync(Protocol):
 
     def rounds(self, job: Job) -> int:
         """Return as many updates as N workers need for the epochs, K arrivals each."""
+        return max(1, math.ceil(self.count_needed_rounds(job)))
+
+    def count_needed_rounds(self, job: Job) -> float:
+        """Return these rounds before they are rounded up."""
         arrivals = job.config.epochs * job.config.num_workers / job.config.local_epochs
-        return max(1, math.ceil(arrivals / job.config.buffer_size))
+        return arrivals / job.config.buffer_size
 
     def workers_at_once(self, config: Config) -> int:
         """Return how many models one update waits for."""

@@ -57,7 +57,7 @@ from decentralized.training.storage.known_judges import recognize_judge
 from decentralized.training.storage.resolve import find_pruning_folder, use_model_a
 from decentralized.training.storage.run_folder import find_run_folder
 from decentralized.training.storage.same_run import check_same_run
-from decentralized.training.storage.stored_run import StoredRun, read_stored_run
+from decentralized.training.storage.stored_run import StoredRun, advise_other_run, read_stored_run
 from decentralized.training.trainer import train
 from decentralized.utils.config.from_record import stage1_at
 from decentralized.utils.config.pruning_flags import IF, PruningConfig
@@ -254,7 +254,10 @@ def advise_for_stage1(config: PruningConfig) -> Iterator[None]:
         yield
     except UsageError as error:
         advice = "--overwrite in the command that trained it" if config.stage1_dir else "--stage 1 --overwrite"
-        error.args = (re.sub("(?<!--stage 1 )--overwrite", advice, str(error)),)
+        message = re.sub("(?<!--stage 1 )--overwrite", advice, str(error))
+        if config.stage1_dir:
+            message = message.replace("--run_name NAME", "--run_name NAME in the command that trained it")
+        error.args = (message,)
         raise
 
 
@@ -284,8 +287,8 @@ def finish_stage1(config: PruningConfig, run_dir: Path, introduce: Introduce | N
         if not config.resume:
             raise UsageError(
                 f"stage 1 in {run_dir} has {stored.config.epochs:g} epochs, not {config.epochs:g}: add epochs with "
-                f"--resume, use it as it is with --epochs {stored.config.epochs:g}, or start another run with "
-                "--run_name NAME."
+                f"--resume, use it as it is with --epochs {stored.config.epochs:g}, or "
+                f"{advise_other_run(config, run_dir)}."
             )
     elif stored.is_finished:
         return stored

@@ -7,6 +7,7 @@
 from __future__ import annotations
 
 import contextlib
+import itertools
 import re
 import shutil
 from collections.abc import Iterator
@@ -20,9 +21,12 @@ from decentralized.utils.config.conditions import asks_graph
 from decentralized.utils.config.fields import marked
 from decentralized.utils.config.from_record import file_digests
 from decentralized.utils.digest import digest_json
+from decentralized.utils.errors import UsageError
 from decentralized.utils.process.lock import locked
+from decentralized.utils.process.progress import say
 from decentralized.utils.stored.cleaned_files import list_unedited
 from decentralized.utils.stored.folder_reader import DERIVED, OVER_SEEDS, RunFolder
+from decentralized.utils.stored.run_files import read_json
 from decentralized.utils.user_code import short
 from decentralized.workers.parallel import distributed
 
@@ -105,13 +109,15 @@ def describe_progress(folder: Path) -> str:
     return f"--resume continues {run} from its last checkpoint, at round {max(rounds)}"
 
 
-def delete_run(run_dir: Path) -> None:
+def delete_run(run_dir: Path, successor: str | None = None) -> None:
     """Delete the run in a folder and what was computed from it, or what is left of one that was killed before its first
-    record. Other files stay, and so does a stage 2, which a stage 1 that it was not made from refuses."""
+    record. Other files stay. So do its prunings, which move aside if the digest of its ``successor`` differs."""
     if distributed.rank() == 0:
         if RunFolder(run_dir).has_run:
             if RunFolder(run_dir).is_stage1:
                 complete_borrowers(run_dir)
+                if successor and successor != read_digest(run_dir):
+                    set_prunings_aside(run_dir.parent)
             shutil.rmtree(run_dir)
             for path in [*list_derived_files(run_dir), *list_summaries(run_dir)]:
                 shutil.rmtree(path) if path.is_dir() else path.unlink()
@@ -119,6 +125,26 @@ def delete_run(run_dir: Path) -> None:
         for states in (folder.checkpoints_path, folder.trajectory_path, folder.models_path):
             shutil.rmtree(states, ignore_errors=True)
     distributed.barrier()
+
+
+def read_digest(run_dir: Path) -> str | None:
+    """Return the digest of the settings, data and shards of a run; None if its record lacks it or is damaged."""
+    try:
+        return read_json(RunFolder(run_dir).config_path)["identity"]["digest"]
+    except (UsageError, KeyError, TypeError):
+        return None
+
+
+def set_prunings_aside(folder: Path) -> None:
+    """Move the stages 2 of a run into a new folder, so that the next stage 1 can be pruned under their names."""
+    stages = [stage.path for stage in RunFolder(folder).list_stages() if stage.is_stage2]
+    if not stages:
+        return
+    aside = next(path for number in itertools.count(1) if not (path := folder / f"replaced-{number}").exists())
+    aside.mkdir()
+    for stage in stages:
+        stage.rename(aside / stage.name)
+    say(f"the prunings of the replaced run are kept in {aside}")
 
 
 def list_derived_files(run_dir: Path) -> list[Path]:

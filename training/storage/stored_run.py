@@ -119,10 +119,19 @@ def is_continued(config: Config, run_dir: Path) -> bool:
         return False
     if not config.resume:
         raise UsageError(
-            f"the run {run_dir} exists: continue it with --resume, replace it with --overwrite, or start another with "
-            "--run_name NAME."
+            f"the run {run_dir} exists: continue it with --resume, replace it with --overwrite, or "
+            f"{advise_other_run(config, run_dir)}."
         )
     return True
+
+
+def advise_other_run(config: Config, run_dir: Path) -> str:
+    """Return how to make a second run beside the one in this folder. ``--run_name`` is ignored by ``--stage1_dir``."""
+    if not getattr(config, "stage1_dir", None):
+        return "start another with --run_name NAME"
+    if RunFolder(run_dir).is_stage2:
+        return f"keep both by replacing it in a copy of {run_dir.parent}, which --stage1_dir then names"
+    return "repeat the command that trained it, with the change and another --run_name"
 
 
 def read_run_record(run_dir: Path) -> dict[str, Any]:
@@ -150,15 +159,15 @@ def compare_settings(config: Config, run_dir: Path, record: dict[str, Any]) -> N
             "they need a new stage 1: repeat that run's command with this flag and another --run_name."
         )
     if other:
+        remedy = advise_other_run(config, run_dir) if getattr(config, "stage1_dir", None) else "another --run_name"
         raise UsageError(
-            f"the run {run_dir} has a different {', '.join(map(name_flag, other))}: use the same settings, or "
-            "another --run_name."
+            f"the run {run_dir} has a different {', '.join(map(name_flag, other))}: use the same settings, or {remedy}."
         )
     files_then, files_now = record["files"], file_digests(config)
     if changed := [name_flag(name) for name, digest in files_now.items() if files_then.get(name, digest) != digest]:
         raise UsageError(
-            f"the file of {', '.join(changed)} has changed since the run {run_dir} was started: restore it, or choose "
-            "another --run_name."
+            f"the file of {', '.join(changed)} has changed since the run {run_dir} was started: restore it, or "
+            f"{advise_other_run(config, run_dir)}."
         )
 
 

@@ -152,6 +152,7 @@ class Comparison(TypedDict):
     is_reweighted: bool | None
     check_failure: str | None
     no_harm: list[str] | None
+    control_flags: list[str] | None  # that repeat the pruning beside random scores
     missed_classes: list[str] | None
     refits: dict[str, Refit] | None
     judge: str | None

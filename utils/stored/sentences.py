@@ -12,8 +12,8 @@ from typing import Any
 import numpy as np
 
 from decentralized.utils.process.progress import say
-from decentralized.utils.process.shell_words import quote_word
-from decentralized.utils.registry import AUTO, Share, get_selection_entry, list_selections
+from decentralized.utils.process.shell_words import join_words, quote_word
+from decentralized.utils.registry import AUTO, RANDOM_SCORES, Share, get_selection_entry, list_selections
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_result import Interval, Metric, Result, spell_metric
 from decentralized.utils.stored.schema import Loser
@@ -427,6 +427,8 @@ def _list_caveats(record: Mapping[str, Any]) -> list[str]:
     if record.get("removed_by"):
         caveats.append(describe_removers(record["removed_by"]))
     caveats += _describe_missing_evidence(record)
+    if has_joint_causes(record):
+        caveats.append(f"any gain comes from {name_causes(record['selection'])} together")
     if record.get("is_reweighted"):
         caveats.append(REWEIGHTED)
     before, after, _ = _get_lengths(record)
@@ -468,9 +470,34 @@ def describe_causes(selection: str | None) -> str:
     """Return that the scores are not all that tells a pruning from a random one; empty where they are."""
     if selection is None or get_selection_entry(selection).is_ranking:
         return ""
+    return f"a gain over random comes from {name_causes(selection)} together; an experiment also tries random scores"
+
+
+def name_causes(selection: str) -> str:
+    """Return all that decides which samples a selection keeps."""
     has_check = get_selection_entry(selection.partition(" or ")[0]).has_label_check
-    causes = "scores, selection and label check" if has_check else "scores and selection"
-    return f"a gain over random comes from {causes} together; an experiment also tries random scores"
+    return "scores, selection and label check" if has_check else "scores and selection"
+
+
+def has_joint_causes(record: Mapping[str, Any]) -> bool:
+    """Return whether the pruning of a comparison could also gain with random scores."""
+    selection = get_selection(record)
+    is_scored = selection is not None and record["algorithm"] != RANDOM_SCORES and record.get("ratio") != 1
+    return is_scored and not get_selection_entry(selection).is_ranking
+
+
+def advise_score_control(record: Mapping[str, Any], stage1: Path) -> str:
+    """Return the command that shows what the scores alone gain; empty where the verdict names no other cause."""
+    if not has_joint_causes(record) or record.get("is_guessing") or record.get("has_picked_checks"):
+        return ""
+    if is_unchanged(record):
+        return ""
+    if not (flags := record.get("control_flags")):  # older records lack them, and those of a program's objects
+        return f"to see what the scores add, repeat the pruning with the method {RANDOM_SCORES}"
+    if record.get("seeds", 1) > 1:
+        return f"to see what the scores add, repeat the command with {join_words(flags[:3])}"
+    run = stage1.parent if stage1.name == "stage1" else stage1
+    return f"to see what the scores add: python main_pruned.py {join_words(['--stage1_dir', run, *flags])}"
 
 
 def _list_changes(

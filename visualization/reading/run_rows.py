@@ -8,26 +8,27 @@ import math
 import os
 import re
 import statistics
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
 from decentralized.former_names import forward_names
 from decentralized.utils.config.conditions import name_option
-from decentralized.utils.config.pruning_flags import PruningConfig
+from decentralized.utils.config.pruning_flags import OF_SCORES, PruningConfig
 from decentralized.utils.errors import UsageError
+from decentralized.utils.registry import BASELINES
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_files import PathLike, read_json
 from decentralized.utils.stored.run_result import Metric
-from decentralized.utils.stored.sentences import KEEPING_ALL, get_selection
+from decentralized.utils.stored.sentences import KEEPING_ALL, UNSCORED, get_selection
 from decentralized.utils.stored.stage_folders import seeds_of, stages_of
 from decentralized.utils.user_code import parse_options
 from decentralized.visualization.drawing.measures import setting_text
 from decentralized.visualization.reading.stage_groups import group_stages, is_control
 
 DEEPEST = 6  # folders below the one that is named
-PRUNED = ("prune_steps", "val_folds", "prune_scope", "stage2_from")  # settings that say how a stage 2 was pruned
+PRUNED = ("prune_steps", "val_folds", "prune_scope", "stage2_from", *OF_SCORES)  # these say how a stage 2 was pruned
 TELLING = ("dataset_path", *PRUNED)  # of what changes no results by itself these say how a run was trained, and
 MACHINE = ("machine", "split")  # these groups how fast
 # 'pruning' and 'kept' say what a stage 2 was, and a row is all seeds.
@@ -63,6 +64,7 @@ class Row:
     test_corrections: str = ""
     is_centred: bool | None = None  # the scores that have pruned it
     is_control: bool = False
+    origins: dict[str, str] | None = None  # of its settings, where they are recorded
 
     @property
     def source(self) -> tuple[str, str]:
@@ -154,6 +156,8 @@ def read_row(label: str, folder: Path, stages: Sequence[RunFolder]) -> Row:
         config["kept"] = round(statistics.mean(read_settings(stage)[0]["kept"] or 1.0 for stage in stages), 3)
     earlier_costs = [stage.read_earlier_costs() for stage in stages if stage.is_finished]
     results = [result for stage in stages if (result := stage.read_result())]
+    if results and "asked_epochs" in (summary := read_json(next(s for s in stages if s.is_finished).summary_path)):
+        config["epochs"] = round(config["epochs"] * summary["epochs"] / summary["asked_epochs"], 2)  # the true length
     metric = vars(results[0].metric if results else Metric(""))
     values = [float(one.value) for one in results if one.value is not None and one.metric.name == metric["name"]]
 
@@ -167,6 +171,7 @@ def read_row(label: str, folder: Path, stages: Sequence[RunFolder]) -> Row:
     row.is_centred = pruning.get("is_centred")
     row.is_control = is_control(stages[0].path)
     record = read_json(stages[0].config_path) if stages[0].has_run else {}
+    row.origins = record["origins"] if isinstance(record.get("origins"), dict) else None
     with contextlib.suppress(KeyError, TypeError):  # the record has no digests
         data = record["identity"]["data"]
         row.test_digests = str(data["test_inputs"]), str(data["test_labels"])
@@ -180,6 +185,7 @@ def read_settings(stage: RunFolder) -> tuple[dict[str, Any], tuple[str, ...]]:
     setup = stage.read_setup()
     pruning = setup["pruning"] or {}
     config = {name: value for name, value in setup["config"].items() if pruning or name not in PRUNED}
+    config = {name: value for name, value in config.items() if name not in OF_SCORES or has_scored(pruning, name)}
     words = config.pop("option", None)
     user_options = parse_options(words) if isinstance(words, list) else {}
     options = {_name_column(name): value for name, value in user_options.items()}
@@ -188,6 +194,14 @@ def read_settings(stage: RunFolder) -> tuple[dict[str, Any], tuple[str, ...]]:
     config["selection"] = get_selection(pruning)
     config["kept"] = 1.0 if config["pruning"] in KEEPING_ALL else pruning.get("ratio")
     return config, tuple(options)
+
+
+def has_scored(pruning: Mapping[str, Any], setting: str) -> bool:
+    """Return whether one of OF_SCORES concerns the method of a pruning. Most of them begin with the name of theirs."""
+    method = str(pruning.get("algorithm")).removesuffix("_published").removesuffix("_centred")
+    if setting in ("objective", "target"):
+        return method not in (*UNSCORED, *BASELINES)
+    return setting.startswith(f"{method}_") and not pruning.get("is_centred")
 
 
 def _name_column(option: str) -> str:

@@ -13,7 +13,7 @@ from typing import Any
 import numpy as np
 
 from decentralized.utils.process.shell_words import join_words
-from decentralized.utils.registry import get_reader_name, get_selection_entry, is_table_data
+from decentralized.utils.registry import RANDOM_SCORES, get_reader_name, get_selection_entry, is_table_data
 from decentralized.utils.stored import sentences
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.later_model import locate_new_model
@@ -191,7 +191,19 @@ def describe_prunings(comparisons: Sequence[Mapping[str, Any]]) -> list[Text]:
     if comparisons and not any(get_selection_entry(selection).count_trainings for selection in selections):
         smallest = min(comparisons, key=lambda record: record["ratio"])
         advice += sentences.suggest_pruning(smallest, smallest["ratio"])
-    return verdicts + [Text(f"{capitalize(line)}.", "note") for line in advice]
+    notes = [Text(f"{capitalize(line)}.", "note") for line in advice]
+    return verdicts + notes + advise_score_controls(comparisons)
+
+
+def advise_score_controls(comparisons: Sequence[Mapping[str, Any]]) -> list[Text]:
+    """Return the command that tries random scores, for the smallest share that has not been tried with them."""
+    tried = {(record["ratio"], record["selection"]) for record in comparisons if record["algorithm"] == RANDOM_SCORES}
+    has_tried_auto = any(record["is_auto"] and record["algorithm"] == RANDOM_SCORES for record in comparisons)
+    for record in sorted(comparisons, key=lambda record: record["ratio"]):
+        is_tried = has_tried_auto if record["is_auto"] else (record["ratio"], record["selection"]) in tried
+        if not is_tried and (advice := sentences.advise_score_control(record, record["runs"]["stage1"][0])):
+            return [Text(capitalize(advice), "note")]
+    return []
 
 
 def _describe_pruning(record: Mapping[str, Any]) -> Text | None:

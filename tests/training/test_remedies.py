@@ -1,0 +1,131 @@
+"""Follow the remedy that a warning or a refusal prints, and see that it works."""
+
+import re
+import shlex
+import shutil
+
+import pytest
+
+import decentralized as dl
+from decentralized import main, main_pruned
+from decentralized.visualization.reading.run_rows import find_runs
+from tests.command import arguments, load, metrics, refused, summary, train
+
+LENGTH = re.compile(r"warning: .*(?:instead of|vanishes early|never reached|counts evaluations).*: use (.*)")
+
+
+def list_remedies(folder, capsys, flags, name):
+    stage = train(folder, *flags.split(), name=name)
+    return stage, LENGTH.findall(capsys.readouterr().err)
+
+
+@pytest.mark.fast_cases(1)
+@pytest.mark.parametrize(
+    "flags",
+    [
+        "--local_steps 30",
+        "--local_steps 4",
+        "--protocol diloco --local_steps 30",
+        "--protocol local --local_steps 30",
+        "--protocol fedavg --local_epochs 5",
+        "--protocol scaffold --local_epochs 1.5",
+        "--protocol chained --local_epochs 5",
+        "--protocol fedasync --local_epochs 5 --buffer_size 3",
+        "--scheduler exponential --epochs 10",
+        "--scheduler multistep --milestones 1 2 --epochs 10",
+        "--protocol fedavg --scheduler exponential --epochs 10",
+        "--max_rounds 33",
+        "--protocol fedavg --max_rounds 7",
+        "--patience 1 --epochs 3000 --lr 0.5 --scheduler constant",
+    ],
+)
+def test_the_remedy_ends_a_warning_on_the_length_or_the_schedule(tmp_path, capsys, flags):
+    _, [remedy] = list_remedies(tmp_path, capsys, flags, "warned")
+    stage, further = list_remedies(tmp_path, capsys, f"{flags} {remedy}", "mended")
+    assert further == []
+    if "--max_rounds" in flags:
+        assert summary(stage)["rounds"] == int(flags.split()[-1])
+
+
+@pytest.mark.fast_cases(1)
+@pytest.mark.parametrize(
+    "flags",
+    ["--local_steps 3 --max_rounds 2", "--scheduler multistep --epochs 8", "--scheduler exponential --gamma 0.9",
+     "--patience 2", "--protocol fedavg --local_epochs 2", "--protocol ridge --model linear --max_rounds 99"],
+)  # fmt: skip
+def test_an_ordinary_run_gets_no_such_warning(tmp_path, capsys, flags):
+    assert list_remedies(tmp_path, capsys, flags, "run")[1] == []
+
+
+def test_records_and_tables_have_the_true_length(tmp_path):
+    stage = train(tmp_path, "--local_steps", "30")
+    assert (summary(stage)["epochs"], summary(stage)["asked_epochs"], metrics(stage)[-1]["epoch"]) == (10, 2, 10)
+    assert [row.config["epochs"] for row in find_runs(tmp_path)] == [10]
+    assert summary(train(tmp_path, "--local_steps", "30", "--rules", "17", name="old"))["epochs"] == 2
+
+
+@pytest.mark.slow
+def test_a_short_stage_2_with_long_rounds_is_warned_of(tmp_path, capsys):
+    flags = "--local_steps 6 --pruning_algorithm random --stage2_epochs 1".split()
+    assert main_pruned.main(arguments(tmp_path, *flags)) == 0
+    [remedy] = re.findall("stage 2 trains 2 epochs instead of 1.*: train stage 1 with (.*)", capsys.readouterr().err)
+    assert main_pruned.main(arguments(tmp_path, *flags, *remedy.split(), name="mended")) == 0
+    assert "instead of 1," not in capsys.readouterr().err
+
+
+@pytest.mark.parametrize("word", ["prune_ratio", "pruning_rate", "drop_fraction"])
+def test_a_hint_says_that_the_share_is_kept(capsys, word):
+    assert "--train_ratio (the share of the samples to keep" in refused(capsys, main_pruned.main([f"--{word}", "0.3"]))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("selection", ["", "--selection top"])
+def test_a_second_pruning_with_other_scores_is_told_only_what_works(tmp_path, capsys, copy_run, finished_run, selection):
+    def prune(run, flags=""):
+        return main_pruned.main(f"--stage1_dir {run} --pruning_algorithm if --train_ratio 0.5 {selection} {flags}")
+
+    run = copy_run(finished_run)
+    assert prune(run) == 0
+    assert "continue it with --resume" in refused(capsys, prune(run)) and prune(run, "--resume") == 0
+    refusal = refused(capsys, prune(run, "--objective loss"))
+    assert "--resume" not in refusal and "--run_name" not in refusal and f"in a copy of {run}" in refusal
+    assert prune(shutil.copytree(run, tmp_path / "copy"), "--objective loss --overwrite") == 0
+    kept = [next(folder.glob("stage2_if*/kept_samples.txt")).read_text() for folder in (run, tmp_path / "copy")]
+    assert kept[0] != kept[1]
+
+
+def test_another_seed_beside_a_stored_stage_1_is_sent_to_its_command(tmp_path, capsys, copy_run, pruned_run):
+    run = copy_run(pruned_run)
+    refusal = refused(capsys, main_pruned.main(f"--stage1_dir {run} --pruning_algorithm random --seed 1"))
+    assert "different --seed" in refusal and "repeat the command that trained it" in refusal
+    assert "--resume" not in refusal and "--overwrite" not in refusal
+    assert main.main(arguments(tmp_path, "--seed", "1", name="other")) == 0
+
+
+@pytest.mark.slow
+def test_a_run_that_is_overwritten_with_another_seed_can_be_pruned_again(tmp_path):
+    flags = {"model": "mlp", "workers": 2, "max_train": 200, "epochs": 2, "plots": False, "quiet": True}
+    flags |= {"results_dir": tmp_path, "run_name": "run", "overwrite": True}
+    first = dl.train("digits", **flags).prune("random", keep=0.5)
+    dl.train("digits", **flags)  # the same run, whose pruning stays
+    assert (tmp_path / "run/stage2_random_0.5").is_dir()
+    second = dl.train("digits", seed=1, **flags).prune("random", keep=0.5)
+    assert (first.config["seed"], second.config["seed"]) == (0, 1)
+    assert dl.open(tmp_path / "run/replaced-1/stage2_random_0.5").config["seed"] == 0
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("flags", ["--train_ratio 0.3", "--train_ratio 0.5 --selection cover --stage2_epochs 1"])
+def test_the_printed_command_separates_the_scores_from_the_selection(capsys, copy_run, finished_run, flags):
+    run = copy_run(finished_run)
+    assert main_pruned.main(f"--stage1_dir {run} --pruning_algorithm if {flags} --plots") == 0
+    shown = capsys.readouterr().out
+    [command] = re.findall("to see what the scores add: python main_pruned.py (.*)", shown)
+    assert "any gain comes from scores, selection and label check together" in shown
+    assert "--pruning_algorithm if random_scores" in (run / "report.html").read_text()
+    before = {path.name: load(path / "summary.json") for path in run.glob("stage2*")}
+    assert main_pruned.main([*shlex.split(command), "--no-plots"]) == 0
+    assert "gain of the selection itself" in capsys.readouterr().out
+    after = {path.name: load(path / "summary.json") for path in run.glob("stage2*")}
+    [new] = after.keys() - before.keys()
+    assert "random_scores" in new and before.items() <= after.items()
