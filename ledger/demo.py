@@ -20,7 +20,7 @@ from decentralized.training.scoring.audit import audit
 from decentralized.training.scoring.stage1 import open_stage1, run_stage1
 from decentralized.training.storage.run_folder import lock_run_folder
 from decentralized.utils.config.pruning_flags import PruningConfig
-from decentralized.utils.stored.sentences import describe_audit
+from decentralized.utils.stored.score_sentences import describe_audit
 from decentralized.visualization.report import write_report
 
 FLIPPED = {6: 0.3, 7: 0.6}  # worker: share of its labels that are wrong

@@ -66,9 +66,9 @@ from decentralized.utils.registry import AUTO
 from decentralized.utils.stored.checked_json import Record, read_json
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.formats import FORMAT
+from decentralized.utils.stored.pruning_sentences import REWEIGHTED
 from decentralized.utils.stored.run_files import read_result, write_json
 from decentralized.utils.stored.score_files import read_scores
-from decentralized.utils.stored.sentences import REWEIGHTED
 from decentralized.utils.stored.tensor_files import Unfinished
 from decentralized.utils.wording import count_noun
 

@@ -21,7 +21,7 @@ from decentralized.utils.errors import UsageError
 from decentralized.utils.process.progress import within
 from decentralized.utils.registry import AUTO
 from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.sentences import EQUAL_STEPS
+from decentralized.utils.stored.pruning_sentences import EQUAL_STEPS
 from decentralized.utils.stored.stopwatch import CONTROLS, count_time
 
 CONTROL_NAMES = {"random": ("random control", "with random pruning"), "noprune": (EQUAL_STEPS, "on all samples")}

@@ -9,7 +9,7 @@ from matplotlib.figure import Figure
 
 from decentralized.utils.registry import Share
 from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.sentences import EQUAL_STEPS, format_share
+from decentralized.utils.stored.pruning_sentences import EQUAL_STEPS, format_share
 from decentralized.visualization.drawing.measures import Measure, read_shown
 from decentralized.visualization.drawing.method_looks import ALL_SAMPLES, Look, style_methods
 from decentralized.visualization.drawing.panel_grid import Names, choose_font_size, rename_curves

@@ -19,7 +19,7 @@ import numpy as np
 
 from decentralized.utils.registry import AUTO, RANDOM_SCORES, Share, list_selections
 from decentralized.utils.significance import LEVEL, Difference, correct_by_holm, subtract_seeds
-from decentralized.utils.stored import sentences
+from decentralized.utils.stored import pruning_sentences
 from decentralized.utils.stored.run_result import Metric
 from decentralized.utils.stored.schema import Experiment, ExperimentRun, ExperimentStage
 from decentralized.visualization.reading.run_names import number_alike, phrase_flags
@@ -43,7 +43,7 @@ class Entry:
     @property
     def label(self) -> str:
         """Return the name of its column in the printed table, and of its curve."""
-        return sentences.spell_method(self.method, self.is_centred)
+        return pruning_sentences.spell_method(self.method, self.is_centred)
 
     @property
     def is_centred(self) -> bool | None:
@@ -118,7 +118,7 @@ class Setting:
 
 def name_column(pruning: Mapping[str, Any]) -> str:
     """Return the name of a pruning in table.csv, such as "IF (influence)"."""
-    return sentences.name_pruning(pruning).replace(" selection)", ")")
+    return pruning_sentences.name_pruning(pruning).replace(" selection)", ")")
 
 
 def read_settings(folder: Path, experiment: Experiment) -> list[Setting]:
@@ -132,7 +132,7 @@ def read_settings(folder: Path, experiment: Experiment) -> list[Setting]:
     has_several_shares = len({setting.share for setting in settings}) > 1
     for setting in settings:
         if has_several_shares or not setting.name:
-            setting.name = ", ".join(filter(None, [setting.name, sentences.describe_kept(setting.share)]))
+            setting.name = ", ".join(filter(None, [setting.name, pruning_sentences.describe_kept(setting.share)]))
     names = number_alike([setting.name for setting in settings], range(len(settings)))
     for setting, name in zip(settings, names, strict=True):
         setting.name = name
@@ -180,7 +180,7 @@ def identify_stage(stage: ExperimentStage) -> tuple[str, str | None]:
         return method, stage["selection"]
     if not (parts := re.match(r"(.+) \((\w+)\)", stage["name"])):
         return stage["name"], None
-    methods = {label: name for name, label in sentences.SHORT_METHODS.items()}
+    methods = {label: name for name, label in pruning_sentences.SHORT_METHODS.items()}
     selections = {entry.label: name for name, entry in list_selections().items()}
     return methods.get(parts[1], parts[1]), selections.get(parts[2], parts[2])
 

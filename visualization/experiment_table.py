@@ -11,7 +11,7 @@ import numpy as np
 from decentralized.former_names import forward_names
 from decentralized.utils.registry import AUTO, RANDOM_SCORES, get_selection_entry
 from decentralized.utils.significance import estimate_detectable
-from decentralized.utils.stored import sentences
+from decentralized.utils.stored import pruning_sentences, sentences
 from decentralized.utils.stored.run_result import Metric
 from decentralized.utils.stored.schema import Experiment
 from decentralized.utils.wording import count_noun
@@ -84,7 +84,7 @@ def describe_table(settings: Sequence[Setting]) -> str:
     if shares == {AUTO}:
         caption += " after removing harmful samples and wrong labels"
     elif len(shares) == 1:
-        caption += f" with {sentences.format_share(settings[0].share)} of the samples kept"
+        caption += f" with {pruning_sentences.format_share(settings[0].share)} of the samples kept"
     seeds = max(setting.seeds for setting in settings)
     return f"{caption}: mean ± standard deviation of {seeds} seeds" if seeds > 1 else f"{caption}: one seed"
 
@@ -99,21 +99,22 @@ def list_table_notes(settings: Sequence[Setting], experiment: Experiment) -> lis
         if setting.is_guessing:
             notes.append(f"{setting.name}: no verdict, because a model of stage 1 is no better than guessing")
         if setting.has_picked_checks:
-            notes.append(f"{setting.name}: {sentences.PICKED}")
+            notes.append(f"{setting.name}: {pruning_sentences.PICKED}")
         if setting.seeds < seeds:
             notes.append(f"{setting.name}: only {count_noun(setting.seeds, 'seed')} finished")
     for training in filter(None, dict.fromkeys(run["training"] for run in experiment["runs"])):
         notes.append(f"stage 2 was trained with {training}")
-        if sentences.CONTINUED in training:
-            notes.append(sentences.STILL_IN_WEIGHTS)
-        if training.endswith(sentences.DISTILLATION):
-            notes.append(sentences.STILL_ACTING)
+        if pruning_sentences.CONTINUED in training:
+            notes.append(pruning_sentences.STILL_IN_WEIGHTS)
+        if training.endswith(pruning_sentences.DISTILLATION):
+            notes.append(pruning_sentences.STILL_ACTING)
     stages = [stage for run in experiment["runs"] for stage in run["stages"]]
     if judged := [stage for stage in stages if stage.get("judge")]:
         accuracy = sum(stage["judge_accuracy"] or 0 for stage in judged) / len(judged)
-        notes.append(sentences.describe_judge(str(judged[0]["judge"]), accuracy))
+        notes.append(pruning_sentences.describe_judge(str(judged[0]["judge"]), accuracy))
     removers = {stage["name"]: counts for stage in stages if (counts := stage.get("removed_by"))}
-    notes += [f"in one run of {name}, {sentences.describe_removers(counts)}" for name, counts in removers.items()]
+    for name, counts in removers.items():
+        notes.append(f"in one run of {name}, {pruning_sentences.describe_removers(counts)}")
     check_notes: list[str] = max((stage.get("check_notes") or [] for stage in stages), key=len, default=[])
     notes += check_notes
     if label_notes := [note for stage in stages if (note := stage.get("label_note"))]:
@@ -121,12 +122,12 @@ def list_table_notes(settings: Sequence[Setting], experiment: Experiment) -> lis
     tie_notes = {stage.get("method"): note for stage in stages if (note := stage.get("tie_note"))}
     notes += [f"in one of the runs, {note}" for note in tie_notes.values()]
     if failures := [failure for stage in stages if (failure := stage.get("check_failure"))]:
-        notes.append(f"in {count_noun(len(failures), 'pruning')}, {sentences.NO_CHECK}: {failures[0]}")
+        notes.append(f"in {count_noun(len(failures), 'pruning')}, {pruning_sentences.NO_CHECK}: {failures[0]}")
     if unharmed := [lines for stage in stages if (lines := stage.get("no_harm"))]:
         finding, *advice = unharmed[0]
         notes += [f"in {count_noun(len(unharmed), 'pruning')}, {finding}", *advice]
     if reweighted := sum(bool(stage.get("is_reweighted")) for stage in stages):
-        notes.append(f"in {count_noun(reweighted, 'pruning')}, {sentences.REWEIGHTED}")
+        notes.append(f"in {count_noun(reweighted, 'pruning')}, {pruning_sentences.REWEIGHTED}")
     folders = [[stage["folder"] for stage in run["stages"]] for run in experiment["runs"]]
     if unchanged := sum(others.count(first) for first, *others in folders):
         notes.append(f"in {count_noun(unchanged, 'pruning')} nothing was removed, so stage 1 stands for stage 2")
@@ -147,7 +148,7 @@ def explain_marks(settings: Sequence[Setting]) -> list[str]:
     control = "random scores under the same selection" if RANDOM_SCORES in methods else RANDOM
     tested = [entry for entry in entries if entry.tested]
     if not tested:
-        return [f"{sentences.TOO_FEW_SEEDS} the methods from {control}; use --seeds 5"] if seeds == 2 else []
+        return [f"{pruning_sentences.TOO_FEW_SEEDS} the methods from {control}; use --seeds 5"] if seeds == 2 else []
     scope = "paired by seed" if seeds > 1 else "over the test samples"
     test = f"{scope}, at 5 % with Holm's correction for {count_noun(len(tested), 'comparison')}"
     if any(setting.choose_mark(entry) for setting in settings for entry in setting.entries.values()):
@@ -219,7 +220,7 @@ def write_csv(path: Path, settings: Sequence[Setting]) -> None:
             if entry.flipped is not None:
                 row[f"{name} flipped"] = entry.flipped
             if entry.is_centred is not None:
-                row[f"{name} formula"] = sentences.spell_formula(entry.is_centred)
+                row[f"{name} formula"] = pruning_sentences.spell_formula(entry.is_centred)
             if entry.p_value is not None:
                 row[f"{name} Holm p"] = entry.p_value
         rows.append(row)

@@ -21,7 +21,7 @@ from matplotlib.figure import Figure
 from decentralized.former_names import forward_names
 from decentralized.utils.errors import UsageError
 from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.sentences import is_unchanged, name_change
+from decentralized.utils.stored.pruning_sentences import is_unchanged, name_change
 from decentralized.utils.stored.stage_folders import is_stage
 from decentralized.visualization.drawing import style
 from decentralized.visualization.drawing.curve_ends import magnify_ends

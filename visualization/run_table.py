@@ -12,9 +12,10 @@ from pathlib import Path
 
 from decentralized.utils.errors import UsageError
 from decentralized.utils.stored.folder_reader import RunFolder
+from decentralized.utils.stored.pruning_sentences import spell_method
 from decentralized.utils.stored.run_files import PathLike
 from decentralized.utils.stored.run_result import Metric, spell_metric
-from decentralized.utils.stored.sentences import format_value, spell_method
+from decentralized.utils.stored.sentences import format_value
 from decentralized.utils.wording import count_noun
 from decentralized.visualization.drawing.fonts import measure_text
 from decentralized.visualization.drawing.measures import bytes_text, setting_text

@@ -42,8 +42,8 @@ from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.errors import UsageError
 from decentralized.utils.statistics import paired_interval
 from decentralized.utils.stored.folder_reader import RunFolder
+from decentralized.utils.stored.pruning_sentences import EQUAL_STEPS, is_unchanged
 from decentralized.utils.stored.run_files import read_json, read_labels, read_partition
-from decentralized.utils.stored.sentences import EQUAL_STEPS, is_unchanged
 
 TRAINING = "--model squeezenet_bn --epochs 8 --threads 1 --resume --quiet"
 PAIRS = "--flip_labels 0.2 --flip_kind pairs"

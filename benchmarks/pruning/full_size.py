@@ -31,8 +31,8 @@ from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.process.progress import say
 from decentralized.utils.registry import RANDOM_SCORES
 from decentralized.utils.stored.folder_reader import RunFolder
+from decentralized.utils.stored.pruning_sentences import format_share, name_pruning
 from decentralized.utils.stored.run_files import read_json, write_json
-from decentralized.utils.stored.sentences import format_share, name_pruning
 
 
 class Pruning(NamedTuple):

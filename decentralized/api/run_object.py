@@ -65,7 +65,7 @@ from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.errors import UsageError, unknown_name
 from decentralized.utils.process.progress import say
 from decentralized.utils.registry import BASELINES, OF_OBJECT, Share, knows
-from decentralized.utils.stored import sentences
+from decentralized.utils.stored import pruning_sentences, score_sentences, sentences
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.origin_names import DEFAULT, UNKNOWN
 from decentralized.utils.stored.run_files import read_json, read_metrics, read_partition, read_result
@@ -398,7 +398,7 @@ class Run:
         with self._opened(ask_for_explanation(method, drop_other_jobs(flags))) as stage1:
             record = explain(stage1, self._find_queries(stage1, inputs))
             if not stage1.config.quiet:
-                say(sentences.describe_explainer(record))
+                say(score_sentences.describe_explainer(record))
         rows = [
             {"query": one["query"], "predicted": one["predicted"], "sample": self._label(sample["id"]),
              "score": sample["score"], "label": sample["label"], "worker": sample["worker"]}
@@ -433,11 +433,11 @@ class Run:
             announce_selections(stage1.config, stage1.job)
             record = prune(stage1, method, keep, reuse=True)
             if not stage1.config.quiet:
-                advice = sentences.suggest_pruning(record, record["ratio"])
-                advice.append(sentences.advise_score_control(record | {"control_flags": None}, self.stage))
-                for line in filter(None, [sentences.describe_growing_cost(record, record["ratio"]), *advice]):
+                advice = pruning_sentences.suggest_pruning(record, record["ratio"])
+                advice.append(pruning_sentences.advise_score_control(record | {"control_flags": None}, self.stage))
+                for line in filter(None, [pruning_sentences.describe_growing_cost(record, record["ratio"]), *advice]):
                     say(line)
-            if sentences.is_unchanged(record):
+            if pruning_sentences.is_unchanged(record):
                 say(record["verdict"])
                 return Run(self.stage, self._given, record["verdict"])
             return self._open_stage2(stage1.folder, record)

@@ -22,14 +22,14 @@ from decentralized.peers.pruning.pruning_request import Pruning
 from decentralized.utils.registry import AUTO
 from decentralized.utils.statistics import FEWEST_TO_COMPARE, paired_interval
 from decentralized.utils.stored.checked_json import Count, Key
-from decentralized.utils.stored.run_result import Metric
-from decentralized.utils.stored.sentences import (
+from decentralized.utils.stored.pruning_sentences import (
     EQUAL_STEPS,
     NOTHING_REMOVED,
     describe_differences,
     describe_missed_classes,
     spell_method,
 )
+from decentralized.utils.stored.run_result import Metric
 from decentralized.workers.evaluation import losses_of_each, predictions
 
 ALL, PRUNED, RANDOM = range(3)

@@ -33,7 +33,7 @@ from decentralized.training.scoring.stage1 import Stage1
 from decentralized.training.setup.build import build
 from decentralized.utils.process.progress import say_once, within
 from decentralized.utils.registry import AUTO, Share, get_selection_entry, import_place
-from decentralized.utils.stored.sentences import format_share
+from decentralized.utils.stored.pruning_sentences import format_share
 from decentralized.utils.stored.stopwatch import CHOOSING, count_time
 from decentralized.utils.wording import count_noun
 

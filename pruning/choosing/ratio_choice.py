@@ -21,7 +21,7 @@ from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.digest import digest_tensors
 from decentralized.utils.process.progress import bar, say
 from decentralized.utils.statistics import mean_interval
-from decentralized.utils.stored.sentences import describe_choice
+from decentralized.utils.stored.pruning_sentences import describe_choice
 from decentralized.utils.stored.stopwatch import CHOOSING, count_time
 
 

@@ -29,7 +29,7 @@ from decentralized.utils.registry import (
     load,
 )
 from decentralized.utils.stored.formats import Rules
-from decentralized.utils.stored.sentences import UNSCORED, format_share
+from decentralized.utils.stored.pruning_sentences import UNSCORED, format_share
 from decentralized.utils.user_code import short
 
 CLASSES = "one class per sample"

@@ -53,9 +53,7 @@ from decentralized.utils.errors import UsageError
 from decentralized.utils.process.progress import say, within
 from decentralized.utils.registry import AUTO, EXACT_METHOD, RANDOM_SCORES, Share, get_selection_entry
 from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.run_files import read_partition
-from decentralized.utils.stored.run_result import Metric, Result
-from decentralized.utils.stored.sentences import (
+from decentralized.utils.stored.pruning_sentences import (
     EQUAL_STEPS,
     UNSCORED,
     describe_kept,
@@ -65,6 +63,8 @@ from decentralized.utils.stored.sentences import (
     spell_formula,
     spell_method,
 )
+from decentralized.utils.stored.run_files import read_partition
+from decentralized.utils.stored.run_result import Metric, Result
 from decentralized.utils.user_code import allow_all, is_own
 from decentralized.visualization.experiment_results import ALL, name_column
 

@@ -29,8 +29,8 @@ from decentralized.utils.errors import UsageError, name_flag
 from decentralized.utils.process.shell_words import join_words
 from decentralized.utils.registry import INFLUENCE, is_of_user
 from decentralized.utils.stored.folder_reader import RunFolder
+from decentralized.utils.stored.pruning_sentences import UNSCORED
 from decentralized.utils.stored.run_files import read_json
-from decentralized.utils.stored.sentences import UNSCORED
 from decentralized.utils.user_code import parse_options
 from decentralized.visualization.experiment_page import choose_record_path, publish_experiment
 

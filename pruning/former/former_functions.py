@@ -38,8 +38,8 @@ from decentralized.utils.errors import UsageError
 from decentralized.utils.process.progress import say
 from decentralized.utils.process.shell_words import join_words
 from decentralized.utils.registry import AUTO, Share
-from decentralized.utils.stored import sentences
-from decentralized.utils.stored.sentences import UNSCORED
+from decentralized.utils.stored import pruning_sentences
+from decentralized.utils.stored.pruning_sentences import UNSCORED
 
 LARGE_SHARE = 0.9
 
@@ -53,7 +53,8 @@ def advise_shares(config: PruningConfig, argv: Sequence[str]) -> None:
         words, _ = take_flags(argv, ["train_ratio"])
         words = [word for word in words if word != "--overwrite"]
         command = join_words(["python", "main_pruned.py", *words, "--train_ratio", "0.2", "0.6", "0.9"])
-        say(f"keeping {sentences.format_share(config.train_ratio)} removes little; to compare shares, run: {command}")
+        share = pruning_sentences.format_share(config.train_ratio)
+        say(f"keeping {share} removes little; to compare shares, run: {command}")
 
 
 def describe_wrong_labels(stage1: Stage1, kept_ids: np.ndarray, ratio: float) -> str:

@@ -10,7 +10,7 @@ from decentralized.training.scoring import audit, edges, explain, reliability
 from decentralized.training.scoring.stage1 import FinishedRun, Stage1
 from decentralized.training.train_alone import train_baselines
 from decentralized.utils.config.pruning_flags import PruningConfig
-from decentralized.utils.stored import sentences
+from decentralized.utils.stored import pruning_sentences, score_sentences
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_result import Result
 from decentralized.utils.stored.stopwatch import AUDITING, count_time
@@ -36,19 +36,19 @@ def inspect_stage1(stage1: Stage1) -> dict[str, Any]:
     if config.audit:
         with count_time(AUDITING):
             results["audit"] = audit.audit(stage1)
-        print(sentences.describe_audit(results["audit"]))
+        print(score_sentences.describe_audit(results["audit"]))
     elif config.smoothness:
         with count_time(AUDITING):
-            print(sentences.describe_metasmoothness(reliability.measure_smoothness(stage1)))
+            print(score_sentences.describe_metasmoothness(reliability.measure_smoothness(stage1)))
     reliability.warn_of_unreliable_scores(stage1)
     if config.sweep:
         results["sweep"] = prune.sweep(stage1)
-        print(sentences.describe_sweep(results["sweep"], has_advice(stage1)))
+        print(pruning_sentences.describe_sweep(results["sweep"], has_advice(stage1)))
     if config.edges:
         edge_scores, _ = edges.load_edges(stage1)
         owners = Result.of(stage1.summary).worker_names
         helped_E = edge_scores.helped_TE.sum(0)
-        print(sentences.describe_edge_scores(helped_E, edge_scores.sender_E, edge_scores.receiver_E, owners))
+        print(score_sentences.describe_edge_scores(helped_E, edge_scores.sender_E, edge_scores.receiver_E, owners))
     if config.explain:
         queries = explain.find_queries(stage1, config.explain)
         record = explain.explain(stage1, queries)

@@ -20,18 +20,15 @@ from decentralized.training.scoring.stage1 import FinishedRun, Stage1, sheet_of
 from decentralized.utils.process.shell_words import quote_word
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.later_model import locate_new_model
-from decentralized.utils.stored.run_result import Metric
-from decentralized.utils.stored.score_files import name_with_formula
-from decentralized.utils.stored.sentences import (
-    WORSE,
+from decentralized.utils.stored.pruning_sentences import (
     advise_score_control,
-    announce_drawing,
     describe_comparison,
-    describe_old_report,
-    describe_relation,
     format_share,
     is_unchanged,
 )
+from decentralized.utils.stored.run_result import Metric
+from decentralized.utils.stored.score_files import name_with_formula
+from decentralized.utils.stored.sentences import WORSE, announce_drawing, describe_old_report, describe_relation
 
 
 def publish_run(stage1: FinishedRun, results: dict[str, Any], check: SampleRecord | None = None) -> None:

@@ -34,6 +34,7 @@ from decentralized.utils.config.parser import make_config
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.process.progress import say
 from decentralized.utils.stored.folder_reader import RunFolder
+from decentralized.utils.stored.pruning_sentences import describe_verdict
 from decentralized.utils.stored.run_files import (
     read_json,
     write_atomically,
@@ -42,7 +43,6 @@ from decentralized.utils.stored.run_files import (
     write_predictions,
 )
 from decentralized.utils.stored.run_result import Metric
-from decentralized.utils.stored.sentences import describe_verdict
 from decentralized.workers.evaluation import compute_outputs
 
 # What the summary of a refitted model takes from that of its stage. All else there describes other models.

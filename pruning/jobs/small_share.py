@@ -14,8 +14,8 @@ from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.progress import say, within
 from decentralized.utils.stored.folder_reader import RunFolder
+from decentralized.utils.stored.pruning_sentences import UNSCORED, describe_kept, format_share
 from decentralized.utils.stored.run_files import write_atomically
-from decentralized.utils.stored.sentences import UNSCORED, describe_kept, format_share
 
 DATA_OR_SHARE = {"dataset_name", "dataset_path", "stage1_dir", "config", "train_ratio", "choose_ratio", "sweep"}
 

@@ -17,7 +17,7 @@ from decentralized.training.scoring.audit import Detection
 from decentralized.training.storage.sweep_files import write_sweep
 from decentralized.utils.significance import subtract_seeds
 from decentralized.utils.statistics import share_interval
-from decentralized.utils.stored import sentences
+from decentralized.utils.stored import pruning_sentences, sentences
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_files import write_json
 from decentralized.utils.stored.run_result import BESIDE, Metric
@@ -33,8 +33,8 @@ def summarize_comparisons(
     record = merge_comparisons(folder, records)
     lines = [
         f"mean and standard deviation of {len(records)} seeds:",
-        sentences.describe_comparison(record, smaller=of_smaller),
-        sentences.advise_score_control(record, folder),
+        pruning_sentences.describe_comparison(record, smaller=of_smaller),
+        pruning_sentences.advise_score_control(record, folder),
     ]
     return "\n".join(filter(None, lines))
 
@@ -98,8 +98,8 @@ def merge_comparisons(folder: Path, records: Sequence[dict[str, Any]]) -> dict[s
         record["missed_classes"] = always_missed
     if all("refits" in one for one in records):
         record["refits"] = merge_refits(records)
-    record["verdict"] = sentences.describe_verdict(record, metric)
-    name = locate_compared(folder, min(records, key=sentences.is_unchanged)).name
+    record["verdict"] = pruning_sentences.describe_verdict(record, metric)
+    name = locate_compared(folder, min(records, key=pruning_sentences.is_unchanged)).name
     if is_mixed:
         name = name.replace(f"_{method}_{ratios[0]:g}", f"_{method}_chosen", 1)
     write_comparison(folder, folder / name, record)
@@ -180,7 +180,7 @@ def summarize_sweeps(folder: Path, records: Sequence[dict[str, Any]]) -> str:
         "metric": vars(metric),
     }
     write_sweep(folder, record)
-    return f"mean and standard deviation of {len(records)} seeds:\n{sentences.describe_sweep(record)}"
+    return f"mean and standard deviation of {len(records)} seeds:\n{pruning_sentences.describe_sweep(record)}"
 
 
 def summarize_audits(folder: Path, records: Sequence[dict[str, Any]]) -> str:

@@ -19,7 +19,7 @@ from decentralized.utils.process.shell_words import quote_word
 from decentralized.utils.stored.cleaned_files import find_unedited
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.later_model import locate_new_model
-from decentralized.utils.stored.sentences import is_unchanged
+from decentralized.utils.stored.pruning_sentences import is_unchanged
 
 # With these, a new run has the same samples in the same parts.
 SAME_SAMPLES = "checked_labels image_fit val_fraction max_train seed num_workers device results_dir".split()

@@ -26,8 +26,8 @@ from decentralized.utils.errors import UsageError
 from decentralized.utils.process.progress import say
 from decentralized.utils.stored.cleaned_files import find_unedited, write_cleaned
 from decentralized.utils.stored.folder_reader import RunFolder
+from decentralized.utils.stored.pruning_sentences import is_unchanged
 from decentralized.utils.stored.run_files import read_json
-from decentralized.utils.stored.sentences import is_unchanged
 
 
 def publish_record(run: FinishedRun, record: SampleRecord) -> list[str]:

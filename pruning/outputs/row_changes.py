@@ -22,8 +22,8 @@ from decentralized.utils.digest import digest_json
 from decentralized.utils.errors import UsageError
 from decentralized.utils.registry import get_selection_entry
 from decentralized.utils.stored.folder_reader import RunFolder
+from decentralized.utils.stored.pruning_sentences import describe_kept, get_selection, name_pruning
 from decentralized.utils.stored.run_files import read_json, read_partition, write_json
-from decentralized.utils.stored.sentences import describe_kept, get_selection, name_pruning
 
 Changes = dict[int, RowChange]
 EARLIER, LEFT_OUT = "earlier pruning", "left out"

@@ -23,9 +23,9 @@ from decentralized.training.scoring.stage1 import Stage1
 from decentralized.training.storage.listed_copies import name_labels
 from decentralized.utils.errors import UsageError
 from decentralized.utils.stored.folder_reader import SAMPLE_COLUMNS, RunFolder
+from decentralized.utils.stored.pruning_sentences import spell_formula
 from decentralized.utils.stored.run_files import read_partition
 from decentralized.utils.stored.score_files import read_scores, strip_digest
-from decentralized.utils.stored.sentences import spell_formula
 from decentralized.visualization.reading.sample_scores import owners_of
 from decentralized.visualization.spreadsheet import write_table
 

@@ -9,7 +9,8 @@ from decentralized.training.storage.resolve import find_pruning_folder
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.registry import AUTO, Share, get_selection_entry
 from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.sentences import EQUAL_STEPS, describe_trainings, format_share
+from decentralized.utils.stored.pruning_sentences import EQUAL_STEPS, format_share
+from decentralized.utils.stored.sentences import describe_trainings
 from decentralized.utils.wording import count_noun
 
 

@@ -11,7 +11,7 @@ import numpy as np
 
 from decentralized.pruning.legacy import round_each_shard
 from decentralized.utils.stored.formats import Rules
-from decentralized.utils.stored.sentences import format_share
+from decentralized.utils.stored.pruning_sentences import format_share
 
 NOTABLE = 0.005  # the difference between two shares from which a line gives the true one
 

@@ -25,7 +25,7 @@ from decentralized.utils.influence import join_parameters, load_curvature
 from decentralized.utils.process.progress import say_once
 from decentralized.utils.registry import DIFFICULTIES, Share, get_selection_entry, is_baseline
 from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.sentences import UNSCORED
+from decentralized.utils.stored.pruning_sentences import UNSCORED
 
 # With so many steps and validation samples, kfac finds harm that IF misses (docs/measurements/pruning-results.md).
 FEW_STEPS, ENOUGH_FOR_KFAC = range(30, 60), 140

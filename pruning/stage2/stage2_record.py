@@ -21,8 +21,8 @@ from decentralized.training.scoring.stage1 import FinishedRun, Stage1
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.digest import digest_json, digest_tensors
 from decentralized.utils.registry import AUTO, Share, get_selection_entry, import_place, is_baseline
+from decentralized.utils.stored.pruning_sentences import CLEANINGS, UNSCORED
 from decentralized.utils.stored.score_files import describe_weights
-from decentralized.utils.stored.sentences import CLEANINGS, UNSCORED
 
 WITHOUT_SHARE = ("noprune", *CLEANINGS)  # stages 2 whose names have none
 

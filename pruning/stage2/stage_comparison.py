@@ -38,9 +38,9 @@ from decentralized.training.scoring.stage1 import FinishedRun, Stage1
 from decentralized.utils.errors import UsageError
 from decentralized.utils.registry import AUTO, Share
 from decentralized.utils.stored.folder_reader import RunFolder
+from decentralized.utils.stored.pruning_sentences import UNSCORED, describe_verdict, has_joint_causes, is_unchanged
 from decentralized.utils.stored.run_files import read_partition, read_predictions, read_result, write_json
 from decentralized.utils.stored.run_result import BESIDE, Interval, Metric, Result
-from decentralized.utils.stored.sentences import UNSCORED, describe_verdict, has_joint_causes, is_unchanged
 from decentralized.utils.user_code import is_own, short
 
 Predictions = tuple[np.ndarray, np.ndarray, np.ndarray]

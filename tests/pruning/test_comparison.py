@@ -11,9 +11,9 @@ from scipy import stats
 
 from decentralized import main_pruned
 from decentralized.utils.statistics import paired_interval
+from decentralized.utils.stored.pruning_sentences import describe_differences
 from decentralized.utils.stored.run_files import read_predictions
 from decentralized.utils.stored.run_result import Metric
-from decentralized.utils.stored.sentences import describe_differences
 from tests import command
 from tests.command import arguments, prune, refused
 from tests.training.scoring.test_pruned import stamps

@@ -9,7 +9,7 @@ from decentralized.pruning.choosing import kept_samples
 from decentralized.training.core.data_split import split_data
 from decentralized.utils.args import Config
 from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.sentences import is_unchanged
+from decentralized.utils.stored.pruning_sentences import is_unchanged
 from decentralized.visualization.plot_utils import draw_stage_losses
 from tests.command import prune
 

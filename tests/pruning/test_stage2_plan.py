@@ -15,7 +15,7 @@ from decentralized.utils.config.parser import parse
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.statistics import share_interval
 from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.sentences import EQUAL_STEPS
+from decentralized.utils.stored.pruning_sentences import EQUAL_STEPS
 from decentralized.visualization.experiment_results import read_settings
 from decentralized.visualization.reading.run_names import read_seeds_row
 from decentralized.visualization.reading.stage_groups import StageGroup

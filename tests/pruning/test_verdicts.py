@@ -9,8 +9,13 @@ from decentralized.utils.args import Config
 from decentralized.utils.config.defaults import describe_chosen_optimizer
 from decentralized.utils.config.parser import parse
 from decentralized.utils.stored.folder_reader import RunFolder
+from decentralized.utils.stored.pruning_sentences import (
+    describe_verdict,
+    name_pruning,
+    suggest_pruning,
+    title_comparison,
+)
 from decentralized.utils.stored.run_result import Metric
-from decentralized.utils.stored.sentences import describe_verdict, name_pruning, suggest_pruning, title_comparison
 from decentralized.visualization.report import write_report
 
 LOSS = {"algorithm": "if", "selection": "cover", "ratio": 0.5, "over_stage1": (-0.073, -0.1, -0.04)}

@@ -80,7 +80,7 @@ def test_a_hint_says_that_the_share_is_kept(capsys, word):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("selection", ["", "--selection top"])
-def test_a_second_pruning_with_other_scores_is_told_only_what_works(tmp_path, capsys, copy_run, finished_run, selection):
+def test_a_pruning_with_other_scores_is_told_only_what_works(tmp_path, capsys, copy_run, finished_run, selection):
     def prune(run, flags=""):
         return main_pruned.main(f"--stage1_dir {run} --pruning_algorithm if --train_ratio 0.5 {selection} {flags}")
 

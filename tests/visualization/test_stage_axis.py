@@ -8,7 +8,7 @@ from torch import nn
 
 import decentralized as dl
 from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.sentences import EQUAL_STEPS
+from decentralized.utils.stored.pruning_sentences import EQUAL_STEPS
 from decentralized.visualization.drawing.measures import Shown
 from decentralized.visualization.experiment_figures import draw_experiment
 from decentralized.visualization.plot_utils import TEST_LOSS, Curve, draw_loss_curves, draw_stage_losses

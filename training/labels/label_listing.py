@@ -26,7 +26,7 @@ from decentralized.training.labels.refit.checked_judgement import FEWEST_TO_REFI
 from decentralized.training.labels.sample_record import PARTS, TEST, VAL, Rule, SampleRecord, WrongCounts
 from decentralized.utils.statistics import measure_detection
 from decentralized.utils.stored.formats import FORMAT
-from decentralized.utils.stored.sentences import USE_PICKED, describe_judge, spell_method
+from decentralized.utils.stored.pruning_sentences import USE_PICKED, describe_judge, spell_method
 from decentralized.utils.wording import count_noun
 
 RECORDED = 50  # of the most suspicious samples, for the report

@@ -56,8 +56,9 @@ from decentralized.utils.statistics import (
     spearman,
 )
 from decentralized.utils.stored.folder_reader import RunFolder
+from decentralized.utils.stored.pruning_sentences import UNSCORED
 from decentralized.utils.stored.run_files import write_json
-from decentralized.utils.stored.sentences import UNSCORED, describe_flipped_labels
+from decentralized.utils.stored.score_sentences import describe_flipped_labels
 from decentralized.workers.evaluation import losses_of_each
 
 GOOD = 0.8  # a correlation from which one may rely on the scores of a query

@@ -45,7 +45,7 @@ from decentralized.utils.process.progress import say
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_files import write_json
 from decentralized.utils.stored.score_files import describe_weights
-from decentralized.utils.stored.sentences import describe_explanations
+from decentralized.utils.stored.score_sentences import describe_explanations
 
 NAMED = 5  # training samples that are named for each query, of those that helped and of those that harmed
 LONGEST_TEXT = 200  # letters of a text that are recorded

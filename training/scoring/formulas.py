@@ -20,7 +20,7 @@ from decentralized.utils.config.algorithm_flags import IN_STEPS
 from decentralized.utils.config.pruning_flags import WITH_TWO_FORMULAS, PruningConfig
 from decentralized.utils.process.progress import say_once
 from decentralized.utils.registry import INFLUENCE, is_of_user
-from decentralized.utils.stored.sentences import spell_method
+from decentralized.utils.stored.pruning_sentences import spell_method
 
 # Learning rate / (1 - momentum) x steps. At 15 the published formulas led on an MLP, and at 17 the centred ones on the
 # default CNN for images.

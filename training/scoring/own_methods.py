@@ -30,8 +30,8 @@ from decentralized.utils.registry import (
     load,
 )
 from decentralized.utils.stored.folder_reader import RunFolder
+from decentralized.utils.stored.pruning_sentences import CLEANINGS, spell_formula
 from decentralized.utils.stored.score_files import read_scores, strip_digest
-from decentralized.utils.stored.sentences import CLEANINGS, spell_formula
 from decentralized.utils.user_code import format_options, is_own, read_source, short
 
 RESERVED = ("noprune", RunFolder.edges_path.stem, *CLEANINGS)  # names of files and folders beside those of methods

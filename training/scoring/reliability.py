@@ -54,8 +54,10 @@ from decentralized.utils.process.progress import Progress, bar, ignored
 from decentralized.utils.registry import AUTO, BASELINES, get_selection_entry
 from decentralized.utils.statistics import mean_interval
 from decentralized.utils.stored.folder_reader import RunFolder
+from decentralized.utils.stored.pruning_sentences import UNSCORED, spell_method
 from decentralized.utils.stored.run_files import read_json, write_json
-from decentralized.utils.stored.sentences import UNSCORED, describe_guessing, relate_to_ceiling, spell_method
+from decentralized.utils.stored.score_sentences import relate_to_ceiling
+from decentralized.utils.stored.sentences import describe_guessing
 
 DIRECTIONS = 4  # random groups along which smoothness is measured; each adds two retrainings
 FAIR_LDS = 0.5  # below it scores predict retraining badly

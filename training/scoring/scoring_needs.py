@@ -25,8 +25,8 @@ from decentralized.utils.errors import UsageError
 from decentralized.utils.process.command import compute_once
 from decentralized.utils.process.progress import say
 from decentralized.utils.registry import EXACT_METHOD
+from decentralized.utils.stored.pruning_sentences import UNSCORED
 from decentralized.utils.stored.score_files import import_zarr
-from decentralized.utils.stored.sentences import UNSCORED
 from decentralized.workers.derivatives import KEPT, KEPT_ON_GPU, piece_size
 from decentralized.workers.optimizers import Adam
 

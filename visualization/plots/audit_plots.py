@@ -12,8 +12,13 @@ from matplotlib.lines import Line2D
 from matplotlib.ticker import MaxNLocator
 
 from decentralized.utils.registry import list_selections
+from decentralized.utils.stored.pruning_sentences import (
+    EQUAL_STEPS,
+    describe_stage2_training,
+    name_swept_method,
+    spell_method,
+)
 from decentralized.utils.stored.schema import Audit, Sweep
-from decentralized.utils.stored.sentences import EQUAL_STEPS, describe_stage2_training, name_swept_method, spell_method
 from decentralized.visualization.drawing.measures import LOSS, Measure
 from decentralized.visualization.drawing.method_looks import style_method, style_methods
 from decentralized.visualization.drawing.panel_grid import Names

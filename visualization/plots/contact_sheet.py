@@ -14,8 +14,8 @@ from matplotlib.axes import Axes
 from matplotlib.figure import Figure
 from matplotlib.patches import Rectangle
 
+from decentralized.utils.stored.pruning_sentences import spell_method
 from decentralized.utils.stored.run_files import PathLike
-from decentralized.utils.stored.sentences import spell_method
 from decentralized.visualization.drawing.caveat import add_caveat
 from decentralized.visualization.drawing.redrawing import pause_garbage_collection
 from decentralized.visualization.drawing.style import BLUE, LONGEST_LABEL, RED, plain, save, styled

@@ -16,8 +16,8 @@ from matplotlib.figure import Figure
 
 from decentralized.utils.registry import PLOTS, load
 from decentralized.utils.stored.folder_reader import RunFolder
+from decentralized.utils.stored.pruning_sentences import spell_method
 from decentralized.utils.stored.run_files import PathLike, read_confusion
-from decentralized.utils.stored.sentences import spell_method
 from decentralized.utils.stored.stage_folders import is_stage, seeds_of, stages_of
 from decentralized.visualization.drawing.picture import Picture
 from decentralized.visualization.drawing.redrawing import is_up_to_date, pause_garbage_collection

@@ -21,7 +21,7 @@ from matplotlib.patches import Patch
 from matplotlib.ticker import MaxNLocator
 
 from decentralized.former_names import forward_names
-from decentralized.utils.stored import sentences
+from decentralized.utils.stored import pruning_sentences
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.schema import Comparison
 from decentralized.visualization.drawing import style
@@ -37,7 +37,7 @@ if TYPE_CHECKING:
 LONGEST_TITLE = 240  # letters
 LONGEST_PANEL_TITLE = 30  # letters on a line
 EQUAL_STEPS_LOOK = style_method("noprune")
-BASELINES = {"over_random": "random", "over_equal_steps": sentences.EQUAL_STEPS, "over_stage1": "stage 1"}
+BASELINES = {"over_random": "random", "over_equal_steps": pruning_sentences.EQUAL_STEPS, "over_stage1": "stage 1"}
 
 
 @dataclass(frozen=True)
@@ -64,9 +64,9 @@ def draw_run_comparison(run: Records, path: Path) -> Figure | None:
     metric = Measure.wrap(record["metric"])
     named = {
         "stage1": ("stage 1, all samples", style_method(None)),
-        "equal_steps": (sentences.EQUAL_STEPS, EQUAL_STEPS_LOOK),
-        "control": (sentences.name_stage2(record, "random"), style_method("random")),
-        "stage2": (sentences.name_stage2(record), style_method(record["algorithm"])),
+        "equal_steps": (pruning_sentences.EQUAL_STEPS, EQUAL_STEPS_LOOK),
+        "control": (pruning_sentences.name_stage2(record, "random"), style_method("random")),
+        "stage2": (pruning_sentences.name_stage2(record), style_method(record["algorithm"])),
     }
     stages = [
         Stage(name, StageGroup(record["runs"][key]).read_curves(), _final(record, key), look, record["algorithm"])
@@ -74,7 +74,8 @@ def draw_run_comparison(run: Records, path: Path) -> Figure | None:
         if record["figures"][key] is not None
     ]
     shown = replace(read_shown(record["runs"]["stage1"][0]), metric=metric)
-    return draw_comparison(stages, record["algorithm"] not in UNSCORED, sentences.title_comparison(record), shown)
+    title = pruning_sentences.title_comparison(record)
+    return draw_comparison(stages, record["algorithm"] not in UNSCORED, title, shown)
 
 
 @styled
@@ -93,7 +94,7 @@ def draw_comparison(
     rows = zip(*((stage.final, stage.name, stage.look) for stage in stages), strict=True)
     draw_finals(final, *rows, measure=shown.metric)
     final.set_title(f"Test {shown.metric.words}")
-    change = sentences.name_change([stage.algorithm for stage in stages])
+    change = pruning_sentences.name_change([stage.algorithm for stage in stages])
     for axes, measure in (metric, shown.metric), (loss, shown.loss):
         for stage in stages:
             _draw_curves(axes, stage, measure.name)
@@ -159,25 +160,25 @@ class Pruning:
 
 def prunings(records: Sequence[Comparison]) -> list[Pruning]:
     """The rows of comparisons: stage 1, then by share kept, the random control of each last."""
-    records = sorted(records, key=sentences.name_pruning)
+    records = sorted(records, key=pruning_sentences.name_pruning)
     records.sort(key=lambda record: (-record["ratio"], _place(record["algorithm"])))
     rows = [_row("stage 1, all samples", records[0], "stage1", style_method(None))]
     shorter = {record["runs"]["equal_steps"][0].name: record for record in records if record["runs"]["equal_steps"]}
     for record in shorter.values():
-        label = sentences.EQUAL_STEPS
+        label = pruning_sentences.EQUAL_STEPS
         if len(shorter) > 1:
-            label = sentences.name_stage2({**record, "algorithm": "noprune", "is_distilled": False}, label)
+            label = pruning_sentences.name_stage2({**record, "algorithm": "noprune", "is_distilled": False}, label)
         rows.append(_row(label, record, "equal_steps", EQUAL_STEPS_LOOK))
     for ratio in dict.fromkeys(record["ratio"] for record in records):
         group = [record for record in records if record["ratio"] == ratio]
-        entries = [(sentences.name_pruning(record), record["algorithm"], record, "stage2") for record in group]
+        entries = [(pruning_sentences.name_pruning(record), record["algorithm"], record, "stage2") for record in group]
         has_random = any(record["algorithm"] == "random" for record in group)
         controlled = [one for one in group if one["figures"]["control"] is not None]
-        controls = {sentences.describe_stage2_training(one): one for one in controlled}
+        controls = {pruning_sentences.describe_stage2_training(one): one for one in controlled}
         if not has_random:
             entries += [("random", "random", record, "control") for record in controls.values()]
         for place, (name, method, record, key) in enumerate(entries):
-            label = sentences.name_stage2(record, name)
+            label = pruning_sentences.name_stage2(record, name)
             rows.append(_row(label, record, key, style_method(method), starts_group=place == 0))
     return rows
 
@@ -187,10 +188,10 @@ def _place(method: str) -> int:
 
 
 def _row(name: str, record: Comparison, key: str, look: dict[str, Any], starts_group: bool = False) -> Pruning:
-    if record.get("over_equal_steps") is None and not sentences.describe_stage2_training(record):
+    if record.get("over_equal_steps") is None and not pruning_sentences.describe_stage2_training(record):
         record = record | {"over_equal_steps": record["over_stage1"]}  # stage 1 itself has as many steps
     over = [record.get(over) if key == "stage2" else None for over in BASELINES]
-    if sentences.has_too_few_seeds(record):  # the interval would be many times as wide as all differences
+    if pruning_sentences.has_too_few_seeds(record):  # the interval would be many times as wide as all differences
         over = [None if estimate is None else np.array([estimate[0], np.nan, np.nan]) for estimate in over]
     return Pruning(
         name, _final(record, key), look=look, starts_group=starts_group, metric=Measure.wrap(record["metric"]),
@@ -210,7 +211,7 @@ def name_baselines(rows: Sequence[Pruning]) -> dict[str, str]:
     control with as many steps tells its gain from that of a longer training."""
     algorithms = [row.algorithm for row in rows]
     fields = ["over_random", "over_stage1"]  # users' --panels rely on this order
-    if sentences.name_change(algorithms) == sentences.CORRECTING:
+    if pruning_sentences.name_change(algorithms) == pruning_sentences.CORRECTING:
         fields[0] = "over_equal_steps"
     elif "relabel" in algorithms:
         fields.append("over_equal_steps")
@@ -223,7 +224,7 @@ def draw_all_comparisons(rows: Sequence[Pruning]) -> Figure:
     metric = rows[0].metric
     factor, least, unit = (100, 0.5, "points of ") if metric.is_accuracy else (1, 0.0, "")
     name_lines = max(len(style.wrap_name(row.name, LONGEST_ROW_NAME).splitlines()) for row in rows)
-    change = sentences.name_change([row.algorithm for row in rows])
+    change = pruning_sentences.name_change([row.algorithm for row in rows])
     baselines = name_baselines(rows)
     figure = Figure(figsize=(6.4 + 2.9 * len(baselines), 2.0 + (0.16 + 0.14 * name_lines) * len(rows)))
     final, *differences = figure.subplots(1, 1 + len(baselines), width_ratios=[5] + [4] * len(baselines))
@@ -232,7 +233,7 @@ def draw_all_comparisons(rows: Sequence[Pruning]) -> Figure:
     final.axvline(rows[0].final.mean, color=style.BLACK, linewidth=1, linestyle=":")
     final.set_title(f"Test {metric.words} (dotted: stage 1)")
     seeds = max(len(row.final.values_S) for row in rows)
-    of_few_seeds = {1: "95 % interval over the test samples", 2: sentences.TOO_FEW_SEEDS}
+    of_few_seeds = {1: "95 % interval over the test samples", 2: pruning_sentences.TOO_FEW_SEEDS}
     intervals = of_few_seeds.get(seeds, "95 % interval over seeds")
     for axes, (over, baseline) in zip(differences, baselines.items(), strict=True):
         axes.axvline(0, color=style.BLACK, linewidth=1)

@@ -18,8 +18,8 @@ from matplotlib.figure import Figure
 from matplotlib.ticker import MaxNLocator, PercentFormatter
 
 from decentralized.utils.errors import UsageError
+from decentralized.utils.stored.pruning_sentences import spell_method
 from decentralized.utils.stored.score_files import name_with_formula, read_scores, strip_digest
-from decentralized.utils.stored.sentences import spell_method
 from decentralized.visualization.drawing.caveat import add_caveat
 from decentralized.visualization.drawing.style import (
     BLACK,

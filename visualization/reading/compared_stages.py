@@ -14,7 +14,7 @@ from decentralized.former_names import forward_names
 from decentralized.utils.errors import UsageError
 from decentralized.utils.files import PathLike
 from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.sentences import name_pruning, name_stage2
+from decentralized.utils.stored.pruning_sentences import name_pruning, name_stage2
 from decentralized.utils.stored.stage_folders import first_stage, is_stage, no_run, seeds_of
 from decentralized.visualization.reading.run_names import name_rows, read_seeds_row
 from decentralized.visualization.reading.stage_groups import StageGroup, group_named_folders, group_stages, is_control

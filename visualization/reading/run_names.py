@@ -11,7 +11,7 @@ from typing import Any
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.files import PathLike
 from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.sentences import KEEPING_ALL, format_share, name_pruning
+from decentralized.utils.stored.pruning_sentences import KEEPING_ALL, format_share, name_pruning
 from decentralized.utils.stored.stage_folders import seeds_or_stage
 from decentralized.utils.user_code import is_own, short
 from decentralized.visualization.reading import varied_settings

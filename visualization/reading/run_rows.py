@@ -19,9 +19,9 @@ from decentralized.utils.config.pruning_flags import OF_SCORES, PruningConfig
 from decentralized.utils.errors import UsageError
 from decentralized.utils.registry import BASELINES
 from decentralized.utils.stored.folder_reader import RunFolder
+from decentralized.utils.stored.pruning_sentences import KEEPING_ALL, UNSCORED, get_selection
 from decentralized.utils.stored.run_files import PathLike, read_json
 from decentralized.utils.stored.run_result import Metric
-from decentralized.utils.stored.sentences import KEEPING_ALL, UNSCORED, get_selection
 from decentralized.utils.stored.stage_folders import seeds_of, stages_of
 from decentralized.utils.user_code import parse_options
 from decentralized.visualization.drawing.measures import setting_text

@@ -15,9 +15,9 @@ from pathlib import Path
 
 from decentralized.utils.files import PathLike
 from decentralized.utils.stored.folder_reader import RunFolder
+from decentralized.utils.stored.pruning_sentences import is_unchanged
 from decentralized.utils.stored.run_files import read_json
 from decentralized.utils.stored.schema import Evaluation
-from decentralized.utils.stored.sentences import is_unchanged
 from decentralized.utils.stored.stage_folders import is_stage, seeds_of, seeds_or_stage, stages_of
 
 UNFINISHED = "unfinished"

@@ -9,19 +9,18 @@ from typing import Any
 import numpy as np
 
 from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.run_files import read_json
-from decentralized.utils.stored.schema import Cause, Explanation
-from decentralized.utils.stored.score_files import name_with_formula
-from decentralized.utils.stored.sentences import (
+from decentralized.utils.stored.pruning_sentences import (
     REFITS,
-    describe_ceiling,
-    describe_explainer,
     has_too_few_seeds,
     list_sweep_notes,
     name_change,
     name_swept_method,
     spell_method,
 )
+from decentralized.utils.stored.run_files import read_json
+from decentralized.utils.stored.schema import Cause, Explanation
+from decentralized.utils.stored.score_files import name_with_formula
+from decentralized.utils.stored.score_sentences import describe_ceiling, describe_explainer
 from decentralized.visualization.drawing.measures import Measure
 from decentralized.visualization.plots.pruning_plots import name_baselines, prunings
 from decentralized.visualization.reading.run_records import Records

@@ -15,8 +15,8 @@ from decentralized.utils.registry import AUTO
 from decentralized.utils.statistics import mean_interval, share_interval
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.owner_results import read_gains
+from decentralized.utils.stored.pruning_sentences import KEEPING_ALL, describe_kept, name_pruning, spell_method
 from decentralized.utils.stored.run_files import read_json
-from decentralized.utils.stored.sentences import KEEPING_ALL, describe_kept, name_pruning, spell_method
 from decentralized.utils.stored.stage_folders import first_stage
 from decentralized.visualization.drawing.measures import Measure
 from decentralized.visualization.plots.figures import find_pictures

@@ -14,7 +14,7 @@ import numpy as np
 
 from decentralized.utils.process.shell_words import join_words
 from decentralized.utils.registry import RANDOM_SCORES, get_reader_name, get_selection_entry, is_table_data
-from decentralized.utils.stored import sentences
+from decentralized.utils.stored import pruning_sentences, score_sentences, sentences
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.later_model import locate_new_model
 from decentralized.utils.stored.owner_results import OwnerGains, describe_gain
@@ -70,7 +70,7 @@ def list_headlines(run: Records, interval: tuple[float, float] | None) -> list[H
 
 def list_pruning_headlines(run: Records) -> list[Headline]:
     """Return the result of the last pruning or correction that has made a model, and where that is."""
-    records = [record for record in run.comparisons if not sentences.is_unchanged(record)]
+    records = [record for record in run.comparisons if not pruning_sentences.is_unchanged(record)]
     if not records:
         return []
     last_path = run.run_folder.last_comparison_path
@@ -186,11 +186,11 @@ def describe_other_metrics(
 def describe_prunings(comparisons: Sequence[Mapping[str, Any]]) -> list[Text]:
     """Return what each pruning changed, then what their selections mean and what to try next."""
     verdicts = [text for record in comparisons if (text := _describe_pruning(record))]
-    selections = [sentences.get_selection(record) for record in comparisons]
-    advice = sentences.explain_selections(selections)
+    selections = [pruning_sentences.get_selection(record) for record in comparisons]
+    advice = pruning_sentences.explain_selections(selections)
     if comparisons and not any(get_selection_entry(selection).count_trainings for selection in selections):
         smallest = min(comparisons, key=lambda record: record["ratio"])
-        advice += sentences.suggest_pruning(smallest, smallest["ratio"])
+        advice += pruning_sentences.suggest_pruning(smallest, smallest["ratio"])
     notes = [Text(f"{capitalize(line)}.", "note") for line in advice]
     return verdicts + notes + advise_score_controls(comparisons)
 
@@ -201,25 +201,25 @@ def advise_score_controls(comparisons: Sequence[Mapping[str, Any]]) -> list[Text
     has_tried_auto = any(record["is_auto"] and record["algorithm"] == RANDOM_SCORES for record in comparisons)
     for record in sorted(comparisons, key=lambda record: record["ratio"]):
         is_tried = has_tried_auto if record["is_auto"] else (record["ratio"], record["selection"]) in tried
-        if not is_tried and (advice := sentences.advise_score_control(record, record["runs"]["stage1"][0])):
+        if not is_tried and (advice := pruning_sentences.advise_score_control(record, record["runs"]["stage1"][0])):
             return [Text(capitalize(advice), "note")]
     return []
 
 
 def _describe_pruning(record: Mapping[str, Any]) -> Text | None:
     """Return the verdict of a comparison. It is worded anew from its numbers, since older versions said less."""
-    subject = f"{sentences.format_share(record['ratio'])} of the samples kept"
+    subject = f"{pruning_sentences.format_share(record['ratio'])} of the samples kept"
     if record["algorithm"] == "random":
         subject += " at random"
-    elif sentences.get_selection(record):
-        subject += f" by {sentences.name_pruning(record)}"
+    elif pruning_sentences.get_selection(record):
+        subject += f" by {pruning_sentences.name_pruning(record)}"
     else:
         subject = ""
-    verdict = sentences.describe_verdict(record, record["metric"], subject) or record["verdict"]
+    verdict = pruning_sentences.describe_verdict(record, record["metric"], subject) or record["verdict"]
     if not verdict:
         return None
     heading, *details = (line.strip() for line in re.sub(r"-(?=\d)(?<!\w-)", "−", verdict).splitlines())
-    if cost := sentences.describe_growing_cost(record, record["ratio"]):
+    if cost := pruning_sentences.describe_growing_cost(record, record["ratio"]):
         details.append(cost)
     kind = "unknown" if record.get("is_guessing") or record.get("has_picked_checks") else _judge_pruning(record)
     return Text(capitalize(heading), kind, details=details)
@@ -228,10 +228,10 @@ def _describe_pruning(record: Mapping[str, Any]) -> Text | None:
 def _judge_pruning(record: Mapping[str, Any]) -> str:
     """Return the kind of a verdict. A stage 2 of another length is judged only against a training as long."""
     others = ["over_random", "over_equal_steps"]
-    if not sentences.describe_stage2_training(record):
+    if not pruning_sentences.describe_stage2_training(record):
         others.append("over_stage1")
     change = next((record[name] for name in others if record.get(name) is not None), None)
-    if change is None or sentences.has_too_few_seeds(record):
+    if change is None or pruning_sentences.has_too_few_seeds(record):
         return "unknown"
     relation = sentences.describe_relation(change, record["metric"])
     if relation == sentences.WORSE:
@@ -255,7 +255,7 @@ def describe_influence(
         if len(influence_N) != len(owners) or len(owners) < 2 or not np.isfinite(influence_N).all():
             continue
         best, worst = int(influence_N.argmax()), int(influence_N.argmin())
-        method = sentences.spell_method(name)
+        method = pruning_sentences.spell_method(name)
         text = f"Total influence by {method}: highest for the data of worker {owners[best]}, "
         text += f"lowest for the data of worker {owners[worst]}"
         if bad:
@@ -281,7 +281,7 @@ def find_supported_sums(run: Records) -> dict[str, np.ndarray]:
     for name, method in run.audit["methods"].items() if run.audit else ():
         sums = ((run.audit_file.get("queries") or {}).get("methods", {}).get(name) or {}).get("workers")
         low = (method["interval"] or (np.nan,))[0]
-        if sums and method["lds"] >= sentences.GOOD_LDS and low > 0:
+        if sums and method["lds"] >= score_sentences.GOOD_LDS and low > 0:
             found[name] = np.array(sums, dtype=float)
     return found
 
@@ -294,7 +294,7 @@ def describe_edges(run: Records) -> list[Text]:
     record = read_scores(path, ("helped",), EDGES)
     owners = dict(enumerate(run.names))
     helped_E = record["helped"].sum(0)
-    lines = sentences.describe_edge_scores(helped_E, record["sender"], record["receiver"], owners).splitlines()
+    lines = score_sentences.describe_edge_scores(helped_E, record["sender"], record["receiver"], owners).splitlines()
     return [Text(". ".join(f"{line[0].upper()}{line[1:]}" for line in lines) + ".")]
 
 
@@ -306,7 +306,8 @@ def describe_outdated_scores(run: Records) -> list[Text]:
     if any(is_outdated(read_scores(path)["settings"], run.config) for path in paths):
         found.append(Text("These scores ignore the weights of the samples: main_pruned.py computes them again.", "bad"))
     prunings = {stage.path.name: stage.read_setup()["pruning"] for stage in run.run_folder.list_stages()}
-    prunings = {name: one for name, one in prunings.items() if one and one.get("algorithm") not in sentences.CLEANINGS}
+    cleanings = pruning_sentences.CLEANINGS
+    prunings = {name: one for name, one in prunings.items() if one and one.get("algorithm") not in cleanings}
     if names := sorted(name for name, one in prunings.items() if one and is_outdated(one, run.config)):
         found.append(Text(f"Pruned by scores that ignored the weights of the samples: {', '.join(names)}.", "note"))
     return found
@@ -330,10 +331,10 @@ def describe_audit(run: Records) -> Text:
             continue
         low, high = method["interval"] or (np.nan, np.nan)
         ends = f" [{low:.2f}, {high:.2f}]" if np.isfinite(low) else ""
-        judged = sentences.judge_correlation(method["lds"], low, high, audit.get("ceiling"))
-        title = sentences.name_method(name, method)
+        judged = score_sentences.judge_correlation(method["lds"], low, high, audit.get("ceiling"))
+        title = score_sentences.name_method(name, method)
         parts.append(f"{title} {judged} (LDS {method['lds']:.2f}{ends})".replace("-", "−"))
-        if not low <= 0 and (shares := sentences.relate_to_ceiling(method["lds"], low, audit.get("ceiling"))):
+        if not low <= 0 and (shares := score_sentences.relate_to_ceiling(method["lds"], low, audit.get("ceiling"))):
             best = max(best, shares[0])
     if not parts:
         return Text("The audit has no rank correlation: removing samples changed nothing.", "unknown")
@@ -344,7 +345,7 @@ def describe_audit(run: Records) -> Text:
     )
     text += "; ".join(parts)
     text += f". {diverged} of them diverged, and count as the largest increase in loss" if diverged else ""
-    kind = "good" if best >= sentences.GOOD_LDS else "unknown" if best >= sentences.FAIR_LDS else "bad"
+    kind = "good" if best >= score_sentences.GOOD_LDS else "unknown" if best >= score_sentences.FAIR_LDS else "bad"
     return Text(f"{text}.", kind)
 
 
@@ -368,5 +369,5 @@ def describe_smoothness(run: Records) -> list[Text]:
         return []
     known = {**record, "mean": np.nan if record["mean"] is None else record["mean"]}
     known["interval"] = [np.nan if end is None else end for end in record["interval"]]
-    text = sentences.describe_metasmoothness(known).partition(": ")[2]
+    text = score_sentences.describe_metasmoothness(known).partition(": ")[2]
     return [Text(f"{text[0].upper()}{text[1:]}.", "" if record.get("smooth") else "bad")]

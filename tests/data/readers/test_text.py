@@ -35,7 +35,7 @@ from decentralized.utils.config.parser import parse
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.errors import UsageError
 from decentralized.utils.registry import DATASETS, NETWORKS
-from decentralized.utils.stored.sentences import describe_explanations
+from decentralized.utils.stored.score_sentences import describe_explanations
 from decentralized.visualization import samples
 from tests.command import load, refused
 

@@ -27,8 +27,8 @@ from decentralized.training.storage import known_judges
 from decentralized.utils.errors import UsageError
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.formats import FORMAT
+from decentralized.utils.stored.pruning_sentences import EQUAL_STEPS
 from decentralized.utils.stored.run_files import read_labels
-from decentralized.utils.stored.sentences import EQUAL_STEPS
 from decentralized.visualization.report import write_report
 from tests.command import load, refused
 from tests.networks.test_published_networks import publish

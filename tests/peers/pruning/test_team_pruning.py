@@ -33,8 +33,8 @@ from decentralized.utils.errors import UsageError
 from decentralized.utils.statistics import paired_interval
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.formats import FORMAT, Rules
+from decentralized.utils.stored.pruning_sentences import REWEIGHTED
 from decentralized.utils.stored.run_files import read_partition
-from decentralized.utils.stored.sentences import REWEIGHTED
 from decentralized.visualization import runs
 from decentralized.visualization.report import write_report
 from tests.command import load, read_files, refused

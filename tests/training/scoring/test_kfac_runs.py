@@ -17,7 +17,7 @@ from decentralized.training.scoring.retrain import reseed_job, run_retrainings, 
 from decentralized.utils.errors import UsageError
 from decentralized.utils.statistics import compute_ceiling
 from decentralized.utils.stored.run_files import read_json
-from decentralized.utils.stored.sentences import describe_audit, judge_correlation
+from decentralized.utils.stored.score_sentences import describe_audit, judge_correlation
 from tests.runs import digits_job, recorded
 
 SMALL = {"workers": 3, "epochs": 3, "max_train": 150, "quiet": True, "threads": 1}

@@ -11,7 +11,7 @@ import torch
 from decentralized.pruning.outputs.across_seeds import summarize_flipped_labels
 from decentralized.training.scoring.audit import sum_by_worker
 from decentralized.utils.statistics import measure_detection
-from decentralized.utils.stored.sentences import describe_flipped_labels
+from decentralized.utils.stored.score_sentences import describe_flipped_labels
 
 
 def test_the_share_of_wrong_labels_among_the_lowest_scores():

@@ -14,7 +14,7 @@ from torch import nn
 from decentralized.training.protocols import load_protocol
 from decentralized.training.scoring.reliability import SMOOTH, compare_steps, compute_smoothness
 from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.sentences import describe_metasmoothness
+from decentralized.utils.stored.score_sentences import describe_metasmoothness
 from decentralized.visualization.plots.audit_plots import draw_audit
 from tests import command
 from tests.command import prune
