@@ -76,7 +76,13 @@ def score_by_delete(history: list[Tensor], inputs: Tensor, labels: Tensor, shard
 
 
 def prune(shards: list[Tensor], scores: Tensor) -> list[Tensor]:
-    return [shard[scores[shard].topk(round(KEPT * len(shard))).indices] for shard in shards]
+    places = torch.zeros_like(scores)  # in its own shard, from 0 for the best sample to 1
+    for shard in shards:
+        ranks = scores[shard].argsort(descending=True).argsort()
+        places[shard] = (ranks.to(scores) + 0.5) / len(shard)
+    ids = torch.cat(shards)
+    kept = ids[places[ids].argsort(stable=True)[: round(KEPT * len(ids))]]
+    return [shard[torch.isin(shard, kept)] for shard in shards]
 
 
 if __name__ == "__main__":

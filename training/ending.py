@@ -47,6 +47,7 @@ class Trainer(Protocol):
     totals: Totals
     run_dir: Path
     notes: dict[str, Any]
+    epochs: float
     done: int
     rounds: int
     lead: bool

@@ -265,7 +265,8 @@ class Selection(NamedTuple):
 SELECTION_RULES: dict[str, Any] = {  # a Selection, or a user's function (samples, count) -> ids
     "triage": Selection(
         "decentralized.pruning.rules.triage:keep_by_triage",
-        "harmful samples go first, then wrong labels, then redundant samples",
+        "harmful samples go first, then wrong labels, then the least influential samples, or of small data the "
+        "redundant ones",
         needs_classes=True, has_global_scope=True, has_label_check=True, has_harm_test=True,
     ),
     "influence": Selection(

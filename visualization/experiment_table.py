@@ -115,6 +115,11 @@ def list_table_notes(settings: Sequence[Setting], experiment: Experiment) -> lis
     removers = {stage["name"]: counts for stage in stages if (counts := stage.get("removed_by"))}
     for name, counts in removers.items():
         notes.append(f"in one run of {name}, {pruning_sentences.describe_removers(counts)}")
+    shares_of_rule: dict[str, list[float]] = {}
+    for stage in stages:
+        for rule, shares in (stage.get("triage") or {}).items():
+            shares_of_rule[rule] = sorted({*shares_of_rule.get(rule, ()), *shares})
+    notes += pruning_sentences.describe_triage(shares_of_rule)
     check_notes: list[str] = max((stage.get("check_notes") or [] for stage in stages), key=len, default=[])
     notes += check_notes
     if label_notes := [note for stage in stages if (note := stage.get("label_note"))]:

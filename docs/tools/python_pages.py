@@ -16,6 +16,7 @@ from functools import cache
 from pathlib import Path
 from typing import Any
 
+from decentralized.former_names import MOVED_APART
 from decentralized.utils.args import Config
 from docs.tools import ROOT
 from docs.tools.command_flags import read_train_flags
@@ -153,8 +154,10 @@ def find_origin(entry: Entry) -> Entry:
     """Return an object under the module and the name with which the source defines it."""
     if callable(entry.value):
         return Entry(entry.value.__module__, entry.value.__name__, entry.value)
-    for module_name in ("decentralized.utils.registry", entry.module):  # other modules give registries further names
-        for name, value in vars(sys.modules[module_name]).items():
+    later_places = MOVED_APART.get(entry.module.removeprefix("decentralized."), "").split()
+    # The registry comes first, since other modules give its tables further names.
+    for module_name in ("decentralized.utils.registry", entry.module, *map("decentralized.{}".format, later_places)):
+        for name, value in vars(importlib.import_module(module_name)).items():
             if value is entry.value:
                 return Entry(module_name, name, value)
     return entry

@@ -24,10 +24,11 @@ from decentralized.peers.learning.own_results import pool_recognized, prepare_ow
 from decentralized.peers.pruning.pruning_request import Pruning
 from decentralized.peers.pruning.team_influence import TeamInfluence
 from decentralized.pruning.rules import triage
-from decentralized.pruning.rules.request import select_best
+from decentralized.pruning.rules.influential import Demand, Learning, is_large
+from decentralized.pruning.rules.kept_counts import count_kept
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.labels.checked_run import CheckedRun
-from decentralized.training.labels.label_check import judge_labels, list_samples
+from decentralized.training.labels.label_check import find_learned_margins, judge_labels, list_samples
 from decentralized.training.labels.label_noise import OtherOwners
 from decentralized.training.labels.sample_record import SampleRecord
 from decentralized.training.scoring.recorded_run import RecordedRun
@@ -35,6 +36,7 @@ from decentralized.training.trainer import Trainer
 from decentralized.utils.errors import UsageError, show_text
 from decentralized.utils.registry import AUTO
 from decentralized.utils.stored.checked_json import Count, Key
+from decentralized.utils.stored.pruning_sentences import COVER, INFLUENTIAL, describe_triage
 from decentralized.visualization.spreadsheet import write_table
 from decentralized.workers.evaluation import predictions
 
@@ -103,9 +105,23 @@ def select_own_samples(
 
     ids_m = job.train_ids.numpy()
     evidence = triage.select_evidence(record.add_harm(pruning.method, ids_m, marks), pruning.method, ids_m, scores_m)
-    places_m = triage.place_samples(evidence, embed_own_samples(job, stage1.fleet.rows_RD))
+
+    # 4. Of the sound samples, a share keeps the influential ones or a cover.
+    sizes_m = influence.sizes_m if triage.has_folds(pruning.method) else np.abs(scores_m)
+    share = None if pruning.share == AUTO else float(pruning.share)
+    demand = Demand(share or 1.0, influence.team_size, task.num_outputs)
+    if share and is_large(demand, job.execution.rules) and sizes_m is not None and not record.failure:
+        rule = INFLUENTIAL
+        margins_m = find_learned_margins(dataclasses.replace(record, run=run))[ids_m]
+        places_m = triage.place_influential(evidence, Learning(sizes_m, margins_m), demand)
+    else:
+        rule = COVER
+        places_m = triage.place_samples(evidence, embed_own_samples(job, stage1.fleet.rows_RD))
+    if share and share < 1:
+        notes += describe_triage({rule: [share]})
     reasons_m = np.select([evidence.is_harmful_m, ~evidence.is_sound_m], ["harmful", "wrong label"], "beyond the share")
-    rows = list_removed_rows(places_m, pruning.share).tolist()
+    count = count_kept(job.whole_N.tolist(), share, job.execution.rules)[pool.post.me] if share else None
+    rows = list_removed_rows(places_m, pruning.share, count).tolist()
     return Selection([Removal(int(job.train_ids[i]), float(scores_m[i]), str(reasons_m[i])) for i in rows], notes)
 
 
@@ -131,14 +147,14 @@ def embed_own_samples(job: Job, row_1D: Tensor) -> np.ndarray:
     return features_mF.numpy()
 
 
-def list_removed_rows(places_m: np.ndarray, share: str) -> np.ndarray:
-    """Return the rows that a share leaves out, from the end of the order."""
+def list_removed_rows(places_m: np.ndarray, share: str, count: int | None = None) -> np.ndarray:
+    """Return the rows that a share leaves out, from the end of the order. ``count``: this owner's part of it."""
     m = len(places_m)
     if share == AUTO:
         kept = np.flatnonzero(places_m < triage.WRONG)
     else:
-        ratio = max(float(share), triage.FEWEST_OF_WORKER / m)
-        kept = select_best(torch.from_numpy(-places_m), torch.zeros(m, dtype=torch.int64), ratio).numpy()
+        count = round(float(share) * m) if count is None else count
+        kept = np.argsort(places_m, kind="stable")[: max(count, triage.FEWEST_OF_WORKER)]
     order_m = np.argsort(-places_m, kind="stable")
     return order_m[~np.isin(order_m, kept)]
 

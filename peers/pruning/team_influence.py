@@ -19,6 +19,7 @@ from decentralized.peers.exchange.pools import LinkedPool, TeamRefusal
 from decentralized.peers.learning.team_job import TeamJob
 from decentralized.peers.learning.team_scores import choose_scale
 from decentralized.peers.pruning.validation_folds import Judges, deal_own_samples
+from decentralized.pruning.rules.influential import measure_sizes
 from decentralized.training.scoring.recorded_run import RecordedRun
 from decentralized.utils import influence
 from decentralized.utils.errors import UsageError
@@ -37,6 +38,7 @@ class TeamInfluence(harm.Team):
         self.v = judges.sizes_N[pool.post.me]  # all validation samples of this owner, or none
         self.seed = job.config.seed
         self.has_found_harm = False
+        self.sizes_m: np.ndarray | None = None  # of the influences on the folds, once the test is made
         self._curvature: influence.Curvature | None = None
 
         run = RecordedRun(job, rounds=0)  # nothing is replayed
@@ -80,6 +82,7 @@ class TeamInfluence(harm.Team):
             team=self,
         )
         self.has_found_harm = result.is_found
+        self.sizes_m = measure_sizes(result.influences_mG)
         return harm.Harm(result.is_harmful_m, result.is_helpful_m)
 
     # ---- the sums of the test of harm -------------------------------------------------------------------------------

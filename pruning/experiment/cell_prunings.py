@@ -70,7 +70,9 @@ from decentralized.visualization.experiment_results import ALL, name_column
 
 SCORING, EXACT_SCORING = 0.4, 1.5  # the time of a method's scores and selection, roughly, in trainings
 # Of a comparison, the table repeats:
-CAVEATS = ("check_failure", "no_harm", "is_reweighted", "judge", "judge_accuracy", "removed_by", "is_centred")
+CAVEATS = (
+    "check_failure", "no_harm", "triage", "is_reweighted", "judge", "judge_accuracy", "removed_by", "is_centred",
+)  # fmt: skip
 
 
 @dataclass(frozen=True)

@@ -22,6 +22,7 @@ from decentralized.pruning.outputs.stage2_results import publish_stage2
 from decentralized.pruning.retraining import train_again, train_and_compare, train_control
 from decentralized.pruning.rules.request import select_best
 from decentralized.pruning.rules.stored_harm import explain_missing_harm
+from decentralized.pruning.rules.triage import list_rules
 from decentralized.pruning.stage2.placed_plan import derive_full_control, resolve_plan
 from decentralized.pruning.stage2.stage2_record import describe_check_failure, describe_selection
 from decentralized.pruning.stage2.stage2_run import Trained, train_by_plan
@@ -76,6 +77,7 @@ def sweep(stage1: Stage1) -> dict[str, Any]:
         **({"equal_steps": {key: equal_steps[0][key]}} if equal_steps else {}),
         **describe_training_change(stage1),
     }
+    record |= list_rules(stage1, config.methods, config.sweep)
     for method in config.methods:
         record |= describe_selection(stage1, method, *config.sweep)
         record |= describe_formula(config, method)

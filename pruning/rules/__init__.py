@@ -4,6 +4,8 @@ These files serve them:
 
     request.py      what a selection gets
     stored_harm.py  the test of harm (attribution/harm.py) on a simulated run
+    influential.py  triage's rule for large data
+    kept_counts.py  how many samples each worker keeps
     quotas.py       how classes and workers share the kept places
     additions.py    which samples a worker adds under --selection grow
     ties.py         how much of a selection equal scores leave open

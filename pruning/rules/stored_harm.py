@@ -14,6 +14,7 @@ from torch import Tensor
 from decentralized.attribution import harm
 from decentralized.attribution.harm import Harm, HarmTest
 from decentralized.attribution.method import has_own_test, weigh_workers
+from decentralized.pruning.rules.influential import measure_sizes
 from decentralized.training.labels.record_store import read_parts, store_parts
 from decentralized.training.protocols import load_protocol
 from decentralized.training.scoring.method_limits import select_options
@@ -45,13 +46,28 @@ def find_tested(stage1: Stage1) -> np.ndarray:
 
 def load_harm(stage1: Stage1, method: str = "if") -> Harm:
     """Return the result of the test of harm for a method. What it needs is computed once, and stored."""
-    is_own_test = has_own_test(method) and has_one_model(stage1)
-    name = locate_harm(stage1).stem
-    if is_own_test:
-        name = locate_folds(stage1, method, stage1.run.val_ids, select_options(stage1.config)).stem
-    if stored := read_parts(stage1).get(name):
-        return Harm(**stored)
-    if is_own_test:
+    stored = read_parts(stage1).get(name_test(stage1, method))
+    return Harm(**stored) if stored else make_test(stage1, method)
+
+
+def load_sizes(stage1: Stage1, method: str) -> np.ndarray | None:
+    """Return the size [m] of each sample's influence on the folds of that test; None where it has too few of them."""
+    name = f"sizes of {name_test(stage1, method)}"
+    if name not in read_parts(stage1):
+        make_test(stage1, method)
+    return read_parts(stage1).get(name, {}).get("sizes_m")
+
+
+def name_test(stage1: Stage1, method: str) -> str:
+    """Return the name of a method's test in the record's file."""
+    if has_own_test(method) and has_one_model(stage1):
+        return locate_folds(stage1, method, stage1.run.val_ids, select_options(stage1.config)).stem
+    return locate_harm(stage1).stem
+
+
+def make_test(stage1: Stage1, method: str) -> Harm:
+    """Make the test of harm, and store its marks and the sizes of the influences."""
+    if has_own_test(method) and has_one_model(stage1):
         influences_mG = load_fold_influences(stage1, method)[:, list_weighted_samples(stage1)].T.numpy()
         is_counted_m = np.ones(len(influences_mG), bool)
         result = harm.examine_influences(influences_mG, len(stage1.run.val_ids), find_tested(stage1), is_counted_m)
@@ -62,7 +78,9 @@ def load_harm(stage1: Stage1, method: str = "if") -> Harm:
             say_once(f"no sample counts as harmful, because that test cannot be made: {error}")
             return Harm.none(len(list_weighted_samples(stage1)))
     marks = Harm(result.is_harmful_m, result.is_helpful_m)
-    store_parts(stage1, {name: marks._asdict()})
+    sizes_m = measure_sizes(result.influences_mG) if result.influences_mG.shape[1] >= harm.FEWEST_FOLDS else None
+    name = name_test(stage1, method)
+    store_parts(stage1, {name: marks._asdict(), f"sizes of {name}": {"sizes_m": sizes_m}})
     return marks
 
 

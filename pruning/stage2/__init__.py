@@ -12,5 +12,6 @@ Real owners carry out that plan in peers/pruning/. A simulation does so here:
     folders.py           the name of its folder, and when a stored training is used again
     stage2_run.py        its training
     stage_comparison.py  stage 2 against stage 1 and its controls; losing_groups.py: classes and workers that lost
+    score_control.py     the command that shows what the scores alone gain
     legacy.py            the controls before format 16
 """

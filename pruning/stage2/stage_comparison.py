@@ -16,6 +16,7 @@ import numpy as np
 
 from decentralized.data.tasks.task import Task
 from decentralized.pruning.rules.stored_harm import explain_missing_harm
+from decentralized.pruning.rules.triage import list_rules
 from decentralized.pruning.stage2.folders import comparison_name, find_stage2, label_judge
 from decentralized.pruning.stage2.losing_groups import find_losers, list_missed_classes
 from decentralized.pruning.stage2.score_control import list_control_flags
@@ -111,6 +112,7 @@ def compare_stages(
         record |= {"equal_steps": equal_steps[0], "over_equal_steps": over_equal_steps}
         record["runs"]["equal_steps"] = [_name_stage(equal_steps[1], stage1.folder)]
     if isinstance(stage1, Stage1) and method not in UNSCORED and ratio != 1:
+        record |= list_rules(stage1, [str(stage1.config.prunes_by)], [ratio])
         record |= explain_missing_harm(stage1, method, ratio)
         if has_joint_causes(record):
             record["control_flags"] = list_control_flags(stage1, ratio)

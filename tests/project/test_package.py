@@ -153,6 +153,12 @@ def test_a_module_gives_the_names_that_left_it():
         "decentralized.pruning_grid": "Prunings describe_stage",
         "visualization.experiment_table": "Entry Setting read_settings",
         "visualization.reading.compared_stages": "CONTROLS",
+        "decentralized.utils.config.defaults": "models_language choose_recipe needs_sgd choose_table_network",
+        "decentralized.utils.config.network_defaults": "GOSSIP_RECIPE choose_fine_tuning",
+        "decentralized.utils.config.augmentation": "choose_photo_augment",
+        "decentralized.utils.config.second_network": "list_chosen_settings",
+        "decentralized.utils.config.pruning_flags": "IMAGE_DEFAULTS",
+        "decentralized.utils.stored.sentences": "describe_verdict describe_audit",
     }  # fmt: skip
     inner = (name.removeprefix("decentralized.") for name in left)
     assert {name if name in MOVED_APART else MOVED[name] for name in inner} == MOVED_APART.keys()

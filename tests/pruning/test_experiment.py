@@ -120,7 +120,8 @@ def test_scores_come_without_pruning_and_prunings_add_columns(tmp_path, capsys):
     assert not list(folder.glob("stage2*"))
     train(tmp_path, "--pruning_algorithm", "if", "--stage", "2", *TOP, "--no-control")  # by main.py
     table = pd.read_csv(folder / "scores.csv", float_precision="round_trip")
-    assert list(table) == ["id", "source", "worker", "label", "score_delete", "score_if", "kept_if_0.6_top"]
+    assert list(table)[:4] == ["id", "source", "worker", "label"]
+    assert list(table)[4:] == ["score_delete", "score_if", "kept_if_0.6_top", "formula_delete"]
     assert np.array_equal(table["score_if"], read_scores(folder / "influence/if.zarr")["scores"])
     kept = np.loadtxt(folder / "stage2_if_0.6_top/kept_samples.txt")
     assert np.array_equal(table["id"][table["kept_if_0.6_top"]], kept)

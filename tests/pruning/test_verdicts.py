@@ -31,7 +31,7 @@ def test_a_pruning_is_named_with_its_selection(pruning, name):
 
 
 def test_an_older_record_names_a_shorter_stage_2_in_rounds():
-    heading, loss, caveat = describe_verdict(LOSS | {"saved": {"rounds": [10, 4]}}, Metric()).splitlines()
+    heading, loss, _, caveat = describe_verdict(LOSS | {"saved": {"rounds": [10, 4]}}, Metric()).splitlines()
     assert heading.startswith("pruning by IF (cover) with 4 rounds instead of 10;")
     assert loss == "  worse than training on all samples (-7.3 points [-10.0, -4.0])"
     assert "stage 2 was shorter" in caveat

@@ -38,7 +38,7 @@ from decentralized.utils.args import Config, ShardFlags
 from decentralized.utils.config import defaults
 from decentralized.utils.config.data_flags import ReaderFlags
 from decentralized.utils.config.fields import select_group
-from decentralized.utils.config.preset_conditions import ProvisionalName
+from decentralized.utils.config.preset_conditions import ProvisionalName, models_language
 from decentralized.utils.errors import UsageError, spell_flags
 from decentralized.utils.process.command import compute_once
 from decentralized.utils.process.progress import say_once
@@ -100,7 +100,7 @@ def is_language_run(config: Config) -> bool:
     if start is not None and start.blueprint.get("model", "").startswith("hf:"):
         rules = Rules(start.blueprint["rules"])
     rules = max(rules, Rules.before("has_decoders_as_encoders"))  # older formats read texts alike
-    return defaults.models_language(config.model, rules)
+    return models_language(config.model, rules)
 
 
 def read_data(config: Config, options: dict[str, Any]) -> Dataset:

@@ -17,7 +17,7 @@ from decentralized.former_names import forward_names
 from decentralized.training.core.new_labels import KINDS, view_labels
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.labels import model_outputs
-from decentralized.training.labels.checked_run import CheckedRun, prepare_check
+from decentralized.training.labels.checked_run import SHORT_TRAINING, CheckedRun, prepare_check
 from decentralized.training.labels.equal_samples import find_conflicts, settle_conflicts
 from decentralized.training.labels.label_noise import Judgement, judge_classes, judge_findings
 from decentralized.training.labels.one_fit import judge_by_one_fit
@@ -108,8 +108,9 @@ def join_test_rows(learned: SampleRecord, whole: SampleRecord) -> SampleRecord:
         if isinstance(values_m, np.ndarray)
     }
     judgement = dataclasses.replace(learned.judgement, **joined)  # type: ignore[arg-type]
-    if whole.margin_m is not None:
-        whole.margin_m[: len(learned.ids_m)] = learned.margin_m
+    for margins_m, of_learned in (whole.margin_m, learned.margin_m), (whole.learned_m, learned.learned_m):
+        if margins_m is not None and of_learned is not None:
+            margins_m[: len(learned.ids_m)] = of_learned
     counts = {"wrong_counts": learned.wrong_counts, "seen_tests": learned.seen_tests}
     return dataclasses.replace(whole, judgement=judgement, **counts)  # type: ignore[arg-type]
 
@@ -137,8 +138,8 @@ def judge_together(
     needs_evidence = rule == Rule.ESTIMATED_MISTAKES and job.execution.rules.has_guarded_correction
     second_check = judge_unchecked if needs_evidence else None
     judgement, counts = judge_by_checked(run, outputs_SmC, record.labels_m, find_trained(record), second_check)
-    margin_m = measure_margins(outputs_SmC[-1], record.labels_m)
-    return dataclasses.replace(record, judgement=judgement, margin_m=margin_m, wrong_counts=counts, has_check=True)
+    record = dataclasses.replace(record, judgement=judgement, wrong_counts=counts, has_check=True)
+    return add_margins(record, outputs_SmC)
 
 
 def check_count(record: SampleRecord) -> None:
@@ -241,13 +242,29 @@ def apply_exceptions(record: SampleRecord, judgement: Judgement, rule: Rule, out
         is_checked_m[record.is_train_m] = find_checked(job, job.train_ids)
         judgement, conflicts = clear_doubts(judgement, is_checked_m, labels_m), []
         rule_m[is_checked_m] = Rule.CHECKED
-    return dataclasses.replace(
-        record,
-        judgement=dataclasses.replace(judgement, rule_m=rule_m),
-        conflicts=tuple(conflicts),
-        margin_m=measure_margins(outputs_SmC[-1, : len(labels_m)], labels_m) if data.task.one_class else None,
-        has_check=True,
-    )
+    judgement = dataclasses.replace(judgement, rule_m=rule_m)
+    record = dataclasses.replace(record, judgement=judgement, conflicts=tuple(conflicts), has_check=True)
+    return add_margins(record, outputs_SmC) if data.task.one_class else record
+
+
+def add_margins(record: SampleRecord, outputs_SmC: np.ndarray) -> SampleRecord:
+    """Return the record with the final margins, and with those that tell whether a label was learned.
+
+    After a short training, both are the same. A long one memorizes wrong labels, so there the mean of all models
+    counts (Pleiss et al. 2020)."""
+    labels_m = record.labels_m
+    is_short = record.run.job.config.epochs <= SHORT_TRAINING
+    counted_SmC = outputs_SmC[-1:] if is_short else outputs_SmC
+    margins = [measure_margins(outputs_mC[: len(labels_m)], labels_m) for outputs_mC in counted_SmC]
+    return dataclasses.replace(record, margin_m=margins[-1], learned_m=np.mean(margins, 0))
+
+
+def find_learned_margins(record: SampleRecord) -> np.ndarray:
+    """Return the margin [n] that tells whether stage 1 has learned each label. A judge's check lacks them."""
+    if record.judge or record.learned_m is None:
+        record = list_samples(record.run, has_test=False)
+        record = add_margins(record, model_outputs.collect_outputs(record.run, has_test=False))
+    return record.index_by_id(record.learned_m)
 
 
 def measure_margins(logits_mC: np.ndarray, labels_m: np.ndarray) -> np.ndarray:

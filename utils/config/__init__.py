@@ -3,6 +3,7 @@ Nothing here loads PyTorch, so that --help is quick."""
 
 from __future__ import annotations
 
+import importlib
 from typing import TYPE_CHECKING
 
 from decentralized.former_names import forward_names
@@ -30,6 +31,11 @@ if TYPE_CHECKING:
     InOrder = object
 else:
     InOrder = fix_order(RELEASED)
+
+
+def may_weigh_owners(flags: dict[str, object]) -> bool:
+    """Serve released programs. former_names.txt cannot, since that would load the presets with this package."""
+    return bool(importlib.import_module(f"{__name__}.former_defaults").may_weigh_owners(flags))
 
 
 forward_names(__name__)

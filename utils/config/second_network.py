@@ -7,6 +7,7 @@ import inspect
 from collections.abc import Mapping
 from typing import Any
 
+from decentralized.former_names import forward_names
 from decentralized.utils.args import Config
 from decentralized.utils.config.legacy import guess_chosen_settings
 from decentralized.utils.config.network_defaults import is_published
@@ -58,11 +59,12 @@ def list_second_flags(
     flags = {**recorded, **given}
     first = name_first_network(given, recorded)
     second = flags.get("model_B") if "config" in given else given.get("model_B")
-    if second in (None, first) or not Rules(flags.get("rules") or FORMAT).has_own_second_network:
+    rules = Rules(flags.get("rules") or FORMAT)
+    if second in (None, first) or not rules.has_own_second_network:
         return None
 
     chosen = {name: recorded[name] for name in CONTEXT if name in recorded}
-    if origins is None:
+    if origins is None or not rules.has_recorded_choices:
         chosen |= guess_chosen_settings(recorded, context=chosen)
     else:
         chosen |= {name: recorded[name] for name in OF_A_NETWORK if origins.get(name) in (GIVEN, COMPUTED)}
@@ -97,3 +99,6 @@ def has_published_weights(model: str | None) -> bool:
     if is_of_user(NETWORKS, model):
         return "pretrained" in inspect.signature(load(NETWORKS, model, "model")).parameters
     return is_published(model) or model.startswith("hf:")
+
+
+forward_names(__name__)

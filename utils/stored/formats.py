@@ -396,6 +396,10 @@ class Rules(int):
     has_plain_convolutions = Since(18)
     # the workers' kept samples add up to the share; before, each worker rounded its own number
     has_exact_share = Since(18)
+    # of large data, triage keeps the influential samples; before, always a cover
+    has_influential_triage = Since(18)
+    # --model_B takes all that a stored stage 1 was given; before, only what differed from its defaults
+    has_recorded_choices = Since(18)
     # records count the epochs that whole rounds amount to; before, those that were asked for
     has_true_length = Since(18)
 

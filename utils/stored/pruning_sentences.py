@@ -67,6 +67,11 @@ NOTHING_REMOVED = "no sample is measurably harmful or called wrong, so nothing w
 LOSS = Metric("loss", higher_is_better=False)
 NO_CHECK = "the samples were chosen without the label check"
 REWEIGHTED = "unlike in stage 1, workers are weighted by their samples: --worker_weights samples makes both alike"
+COVER, INFLUENTIAL = "cover", "influential"  # the rules of triage, as records name them
+OF_TRIAGE = {
+    COVER: "a cover: samples that represent each class, weighted by their scores",
+    INFLUENTIAL: "the most influential samples of each class, and skipped unlearned ones",
+}
 SMALL_SHARE = 1 / 3  # up to here, grown samples are worth their cost
 
 
@@ -234,6 +239,15 @@ def _describe_missing_evidence(record: Mapping[str, Any]) -> list[str]:
     return lines
 
 
+def describe_triage(shares_of_rule: Mapping[str, Sequence[float]] | None) -> list[str]:
+    """Return a line for each rule by which triage has chosen. Of several, each names its shares."""
+    lines = []
+    for rule, shares in (shares_of_rule or {}).items():
+        where = f" at {', '.join(map(format_share, shares))}" if len(shares_of_rule or ()) > 1 else ""
+        lines.append(f"triage{where} kept {OF_TRIAGE.get(rule, rule)}")
+    return lines
+
+
 def _has_same_samples(record: Mapping[str, Any]) -> bool:
     """Return whether a pruning has kept all samples."""
     before, after = (record.get("saved") or {}).get("samples") or (0, 0)  # the oldest records lack them
@@ -247,6 +261,7 @@ def _list_caveats(record: Mapping[str, Any]) -> list[str]:
         caveats.append(STILL_ACTING)
     if record.get("removed_by"):
         caveats.append(describe_removers(record["removed_by"]))
+    caveats += describe_triage(record.get("triage"))
     caveats += _describe_missing_evidence(record)
     if has_joint_causes(record):
         caveats.append(f"any gain comes from {name_causes(record['selection'])} together")
@@ -522,7 +537,7 @@ def describe_sweep(record: Mapping[str, Any], has_advice: bool = True) -> str:
 def list_sweep_notes(record: Mapping[str, Any], has_advice: bool = True) -> list[str]:
     """Return the lines under the table of a sweep: how its stages 2 were trained, what they cost, and advice."""
     smallest = min(record["ratios"], default=1)
-    lines = _describe_missing_evidence(record)
+    lines = describe_triage(record.get("triage")) + _describe_missing_evidence(record)
     if record.get("judge"):
         lines.append(describe_judge(record["judge"], record["judge_accuracy"]))
     if training := describe_stage2_training(record):

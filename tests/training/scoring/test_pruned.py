@@ -91,8 +91,9 @@ def test_every_method_end_to_end(copy, method):
     scores = read_scores(folder / "influence" / f"{method}.zarr")
     score_of = dict(zip(scores["sample_id"].tolist(), scores["scores"].tolist(), strict=True))
     assert sorted(score_of) == sorted(np.concatenate(held).tolist()) and np.ptp(scores["scores"]) > 0
+    assert sum(map(len, kept)) == sum(map(len, held)) / 2
     for mine, shard in zip(kept, held, strict=True):
-        assert set(mine) <= set(shard) and len(mine) == round(0.5 * len(shard))
+        assert set(mine) <= set(shard) and abs(len(mine) - 0.5 * len(shard)) < 1
         is_top = min(score_of[i] for i in mine) >= max(score_of[i] for i in set(shard) - set(mine))
         assert is_top == (method == "random")  # the others cover
     by_worker = [sum(score_of[i] for i in shard.tolist()) for shard in held]

@@ -1,0 +1,193 @@
+"""Measure how much accuracy triage keeps with a share of the samples. The same command continues.
+
+    python -m benchmarks.pruning.influential_half --cifar FOLDER --settings all            all of CIFAR-10, for 6 hours
+    python -m benchmarks.pruning.influential_half --cifar FOLDER --settings worst --seeds 101
+
+Settings and seeds can run side by side. Stage 2 starts anew, with the steps of stage 1 unless a row says otherwise.
+"Format 17" is the cover, on the same stage 1. "Margin" gives triage one minus the margin in place of IF's sizes.
+Each seed is an ordinary run. With cifar_command.py, --stage1_dir and --sweep, main_pruned.py draws the setting shares.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from functools import cache, partial
+from pathlib import Path
+from statistics import fmean
+from typing import NamedTuple
+from unittest import mock
+
+import torch
+
+from decentralized.benchmarks.cifar_arrays import VAL_FRACTION, register_archives, register_images
+from decentralized.benchmarks.harness import OwnOptions, Report, benchmark, option
+from decentralized.benchmarks.pruning.against_chance import retrain
+from decentralized.benchmarks.stored_results import load_result
+from decentralized.benchmarks.tables import Table
+from decentralized.pruning.choosing.kept_samples import select_kept_samples
+from decentralized.pruning.jobs.prune import run_stage2
+from decentralized.training.labels.label_check import find_learned_margins
+from decentralized.training.labels.record_store import load_record
+from decentralized.training.scoring.stage1 import Stage1, open_stage1
+from decentralized.utils.config.parser import parse
+from decentralized.utils.config.pruning_flags import PruningConfig
+from decentralized.utils.errors import UsageError
+from decentralized.utils.registry import DATASETS, RANDOM_SCORES
+from decentralized.utils.stored.formats import Rules
+from decentralized.utils.stored.pruning_sentences import format_share
+
+ALL, FORMER, MARGIN = "noprune", "format 17", "margin"
+SEEDS = (101, 102, 103)  # which have chosen nothing
+
+
+class Choice(NamedTuple):
+    """Describe a training after stage 1."""
+
+    method: str
+    share: float = 0.5
+    selection: str | None = None
+    has_half_of_steps: bool = False
+
+    @property
+    def name(self) -> str:
+        """Return the name of its row."""
+        words = ["all samples" if self.method == ALL else self.method, self.selection]
+        return ", ".join(filter(None, [*words, "half of the steps" if self.has_half_of_steps else None]))
+
+
+class Setting(NamedTuple):
+    """Describe a stage 1, and what follows it. ``data``: "whole", a part of CIFAR, or the option with a path."""
+
+    data: str
+    flags: str
+    choices: tuple[Choice, ...]
+    seeds: int = 2
+    images: int = 12_000
+    run: str = ""  # the setting whose stage 1 it shares
+
+
+def compare_with_former(*shares: float) -> tuple[Choice, ...]:
+    """Return IF under both rules."""
+    return tuple(Choice(method, share) for share in shares for method in ("if", FORMER))
+
+
+BY_IF = (Choice("if"), Choice("random"))
+RIVALS = (
+    *(Choice(method) for method in ("dice", "delete", RANDOM_SCORES, MARGIN)),
+    *(Choice("el2n", selection=selection) for selection in ("top", "ccs")),
+)
+SHARES = tuple(Choice(method, share) for share in (0.9, 0.7, 0.3) for method in ("if", "random"))
+SHORTER = (Choice("if", has_half_of_steps=True), Choice(ALL, 1.0, has_half_of_steps=True))
+OF_CIFAR, OF_OTHERS = compare_with_former(0.8, 0.5), compare_with_former(0.6, 0.2)
+QUICK = "--model cnn_quick --augment flip --epochs 8"
+MLP = "--model mlp --epochs 15 --worker_weights samples"
+FASHION = f"{MLP} --dataset_name fashionmnist --image_size 14 --val_fraction 0.0033"
+SETTINGS = {
+    "all": Setting("whole", "--model resnet_quick", BY_IF + RIVALS, seeds=3),
+    "shares": Setting("whole", "--model resnet_quick", SHARES, seeds=1, run="all"),
+    "shorter": Setting("whole", "--model resnet_quick", SHORTER, seeds=1, run="all"),
+    "long": Setting("whole", "--model resnet_quick --epochs 35", BY_IF, seeds=1),
+    "worst": Setting("cifar10_worst", QUICK, (*BY_IF, Choice(FORMER), *RIVALS), seeds=3),
+    "one_person": Setting("cifar10_one_person", QUICK, OF_CIFAR),
+    "pairs": Setting("cifar10_clean", f"{QUICK} --flip_labels 0.2 --flip_kind pairs", OF_CIFAR),
+    "skewed": Setting("cifar10_clean", f"{QUICK} --alpha 0.1", OF_CIFAR),
+    "memorized": Setting("cifar10_one_person", f"{QUICK} --epochs 24", OF_CIFAR, images=4000),
+    "cifar100": Setting("cifar100_clean", QUICK, OF_OTHERS, images=11_500),
+    "fashion_4000": Setting("fashion", f"{FASHION} --max_train 4000", OF_OTHERS),
+    "fashion": Setting("fashion", FASHION, OF_OTHERS),
+    "digits": Setting("", MLP, OF_OTHERS),
+    "churn": Setting("churn", "--label_column Churn", OF_OTHERS),
+    "trec": Setting(
+        "trec", "--label_column label --model hf:sentence-transformers/all-MiniLM-L6-v2 --trainable head", OF_OTHERS
+    ),
+}
+
+
+class Options(OwnOptions):
+    cifar: str = option("", "folder with cifar10.npz and cifar100.npz (benchmarks/cifar_arrays.py)")
+    fashion: str = option("", "folder of Fashion-MNIST")
+    churn: str = option("", "the telecom churn table")
+    trec: str = option("", "TREC's questions with the labels of rules, as a CSV file")
+    settings: tuple[str, ...] = option(("digits",), "what to measure", names=SETTINGS)
+    seeds: tuple[int, ...] = option((), "in place of the seeds of each setting", nargs="*")
+    methods: tuple[str, ...] = option((), "only the rows of these methods", nargs="*")
+    results_dir: str = option("results/benchmarks/influential_half", "where the trainings and the results are stored")
+
+
+@benchmark(Options, __doc__)
+def main(options: Options) -> Report:
+    """Measure what is missing, and print a table for each setting."""
+    for name in options.settings:
+        setting = SETTINGS[name]
+        seeds = options.seeds or SEEDS[: setting.seeds]
+        choices = [choice for choice in setting.choices if choice.method in (options.methods or [choice.method])]
+        of_seeds = [measure_seed(options, name, seed, [Choice(ALL, 1.0), *choices]) for seed in seeds]
+        yield Table([name, "kept", *(f"seed {seed}" for seed in seeds), "mean"])
+        for choice in of_seeds[0]:
+            accuracies = [100 * of_seed[choice] for of_seed in of_seeds]
+            yield [choice.name, format_share(choice.share), *(f"{x:.2f}" for x in (*accuracies, fmean(accuracies)))]
+
+
+def measure_seed(options: Options, name: str, seed: int, choices: list[Choice]) -> dict[Choice, float]:
+    """Return the test accuracy after each choice. Stage 1 is opened only if one is missing."""
+    setting = SETTINGS[name]
+    run_name = f"{setting.run or name}-{seed}"
+    words = f"{setting.flags} --seed {seed} --pruning_algorithm if --threads 1 --resume --quiet --no-plots".split()
+    words += ["--results_dir", options.results_dir, "--run_name", run_name]
+    accuracies = {}
+    with offer_data(options, setting) as data_flags:
+        open_run = cache(lambda: open_stage1(parse(PruningConfig, [*words, *data_flags], "")))
+        for choice in choices:
+            key = f"{choice.name} {choice.share:g}".replace(",", "").replace(" ", "_")
+            measure = partial(measure_choice, open_run, choice)
+            accuracies[choice] = load_result(Path(options.results_dir, run_name), key, measure)
+    return accuracies
+
+
+@contextmanager
+def offer_data(options: Options, setting: Setting) -> Iterator[list[str]]:
+    """Yield the flags that read the data of a setting."""
+    if setting.data == "whole":
+        archive = Path(options.cifar, "cifar10.npz")
+        if not archive.is_file():
+            raise UsageError("--cifar must be a folder with cifar10.npz.")
+        with register_archives():
+            yield ["--dataset_name", "cifar10", "--val_fraction", str(VAL_FRACTION), "--dataset_path", str(archive)]
+    elif setting.data.startswith("cifar"):
+        tests = 2000 if setting.data.startswith("cifar100") else 10_000
+        with mock.patch.dict(DATASETS):
+            register_images(options.cifar, setting.data, range(setting.images), range(tests))
+            yield ["--dataset_name", setting.data]
+    elif setting.data and not getattr(options, setting.data):
+        raise UsageError(f"this setting needs --{setting.data}.")
+    else:
+        yield ["--dataset_path", getattr(options, setting.data)] if setting.data else []
+
+
+def measure_choice(open_run: Callable[[], Stage1], choice: Choice) -> float:
+    """Train, and return the test accuracy."""
+    stage1 = open_run()
+    if choice == Choice(ALL, 1.0):
+        return stage1.summary["test_accuracy"]
+    if choice.method == FORMER:
+        execution = dataclasses.replace(stage1.job.execution, rules=Rules.before("has_influential_triage"))
+        former = dataclasses.replace(stage1, job=dataclasses.replace(stage1.job, execution=execution))
+        return retrain(stage1, select_kept_samples(former, "if", choice.share))
+    if choice.method == MARGIN:
+        margins_n = torch.from_numpy(find_learned_margins(load_record(stage1, is_pruning=True)))
+        return retrain(stage1, select_kept_samples(stage1, "el2n", choice.share, scores_n=1 - margins_n))
+    config = dataclasses.replace(
+        stage1.config,
+        pruning_algorithm=choice.method,
+        train_ratio=choice.share,
+        selection=choice.selection,
+        stage2_epochs=stage1.config.epochs / 2 if choice.has_half_of_steps else None,
+    )
+    summary, _ = run_stage2(dataclasses.replace(stage1, config=config), choice.method, choice.share, reuse=True)
+    return summary["test_accuracy"]
+
+
+if __name__ == "__main__":
+    raise SystemExit(main())

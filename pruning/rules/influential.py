@@ -1,0 +1,79 @@
+"""The rule of triage for large data: skip what stage 1 has not learned, and keep the most influential of the rest.
+
+A model that has learned a sample well is hardly changed by it, so such samples can go. The samples that it has not
+learned are the most influential of all. If all of them stayed, they would outweigh the others, and the new model would
+fit the exceptions. So they are thinned a little more than the data as a whole, and all go if labels are noisy.
+
+The constants are measured in docs/measurements/pruning-results.md.
+
+Legend: k samples that compete for places, b of one class.
+"""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+import numpy as np
+
+from decentralized.utils.stored.formats import Rules
+
+FEWEST_KEPT = 5000  # samples; with fewer, or with fewer
+FEWEST_OF_CLASS = 400  # in the mean class, a cover is better
+# The skipped share of the unlearned samples over the removed share of all, by the kept samples of the mean class:
+CUT_FACTORS = {600: 1.5, 2000: 1.1}
+NOISY = 0.03  # the label check's estimated share of wrong labels, from which all unlearned samples are skipped
+
+
+class Demand(NamedTuple):
+    """Say how many samples a pruning keeps. An owner knows all of this without a further message."""
+
+    share: float
+    samples: int  # of all workers, before the pruning
+    classes: int
+
+    @property
+    def kept_of_class(self) -> float:
+        """Return how many samples the mean class keeps."""
+        return self.share * self.samples / self.classes
+
+
+class Learning(NamedTuple):
+    """Hold what stage 1 has made of some samples."""
+
+    sizes_m: np.ndarray  # of their influence
+    margins_m: np.ndarray  # at most zero where it has not learned them
+
+
+def is_large(demand: Demand, rules: Rules) -> bool:
+    """Return whether triage keeps the influential samples. Otherwise it keeps a cover."""
+    has_enough = demand.share * demand.samples >= FEWEST_KEPT and demand.kept_of_class >= FEWEST_OF_CLASS
+    return rules.has_influential_triage and has_enough
+
+
+def measure_sizes(influences_mG: np.ndarray) -> np.ndarray:
+    """Return the root mean square [m] of the influences on the folds. Unlike their mean, it does not cancel."""
+    return np.sqrt(np.square(influences_mG).mean(1))
+
+
+def choose_skipped_share(demand: Demand, noise: float) -> float:
+    """Return which share of the unlearned samples is skipped. ``noise``: the estimated share of wrong labels."""
+    factor = np.interp(demand.kept_of_class, list(CUT_FACTORS), list(CUT_FACTORS.values()))
+    return float(min(1, max(factor * (1 - demand.share), noise / NOISY)))
+
+
+def find_skipped(margins_k: np.ndarray, is_spared_k: np.ndarray, skipped_share: float) -> np.ndarray:
+    """Return which samples [k] are skipped: this share of the unlearned ones, from the lowest margin on."""
+    unlearned = np.flatnonzero((margins_k <= 0) & ~is_spared_k)
+    lowest = unlearned[np.argsort(margins_k[unlearned], kind="stable")]
+    is_skipped_k = np.zeros(len(margins_k), bool)
+    is_skipped_k[lowest[: round(skipped_share * len(lowest))]] = True
+    return is_skipped_k
+
+
+def order_class(sizes_b: np.ndarray, margins_b: np.ndarray, is_skipped_b: np.ndarray) -> np.ndarray:
+    """Return the order [b] in which a class keeps its samples: the largest sizes, and last the skipped samples.
+
+    Those stay in their class, so that a class which stage 1 has not learned keeps its share. Margins break ties: a
+    class without validation samples has no influence."""
+    keys_b = np.where(is_skipped_b, -margins_b, -sizes_b)
+    return np.lexsort((margins_b, keys_b, is_skipped_b))

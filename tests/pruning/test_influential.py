@@ -1,0 +1,128 @@
+"""The rule of triage for large data, on arrays and in commands."""
+
+import numpy as np
+import pytest
+
+from decentralized.attribution import harm
+from decentralized.pruning.rules import influential
+from decentralized.pruning.rules.influential import Demand, Learning, choose_skipped_share, is_large, measure_sizes
+from decentralized.pruning.rules.triage import WRONG, Evidence, place_influential
+from decentralized.utils.stored.formats import FORMAT, Rules
+from tests.command import load, prune
+
+IDS = np.arange(240)
+NONE = np.zeros(240, bool)
+CLEAN = Evidence(IDS % 2, IDS % 3, np.ones(240), NONE, NONE, NONE, np.zeros(240), np.ones(240))
+SIZES = IDS + 1.0
+LEARNED = np.ones(240)
+HARDEST_UNLEARNED = np.where(IDS >= 216, 200.0 - IDS, 1)  # the largest sizes have the lowest margins
+HALF = Demand(0.5, samples=100_000, classes=3)
+FLAGS = ("--pruning_algorithm", "if", "--train_ratio", "0.5", "--no-control", "--epochs", "4")
+
+
+def keep_half(margins=LEARNED, sizes=SIZES, is_global=False, **changes):
+    places = place_influential(CLEAN._replace(**changes), Learning(sizes, margins), HALF, is_global)
+    return set(np.argsort(places, kind="stable")[:120].tolist())
+
+
+def test_each_class_of_each_worker_keeps_its_largest_sizes():
+    assert keep_half() == set(range(120, 240))
+    kept = keep_half(sizes=SIZES + 1000 * (IDS % 6 == 0))
+    assert np.bincount([i % 6 for i in kept]).tolist() == [20] * 6
+
+
+def test_in_a_global_scope_the_workers_compete_within_each_class():
+    kept = keep_half(sizes=SIZES + 1000 * (IDS % 2), is_global=True)
+    assert sum(i % 2 for i in kept) == 118  # the other worker is not emptied
+
+
+def test_clean_labels_lose_their_lowest_margins_and_noisy_ones_all_unlearned_samples():
+    kept = keep_half(HARDEST_UNLEARNED)
+    assert {216, 217, 218} <= kept and not {237, 238, 239} & kept
+    assert keep_half(HARDEST_UNLEARNED, doubt_m=np.full(240, 0.1)) == set(range(96, 216))
+
+
+def test_noise_at_one_worker_does_not_concern_the_other():
+    kept, clean = keep_half(HARDEST_UNLEARNED, doubt_m=0.1 * (IDS % 2)), keep_half(HARDEST_UNLEARNED)
+    assert {i for i in kept if i % 2 == 0} == {i for i in clean if i % 2 == 0} and kept != clean
+
+
+def test_a_helpful_sample_is_never_skipped():
+    assert keep_half(HARDEST_UNLEARNED, doubt_m=np.full(240, 0.1), is_helpful_m=IDS >= 216) == set(range(120, 240))
+
+
+def test_a_class_that_was_not_learned_keeps_its_share_with_the_best_margins():
+    kept = keep_half(np.where(IDS % 3 == 0, -SIZES, 1), doubt_m=np.full(240, 0.1))
+    assert {i for i in kept if i % 3 == 0} == set(range(0, 120, 3))
+
+
+def test_margins_order_a_class_without_influence():
+    assert keep_half(margins=SIZES, sizes=np.zeros(240)) == set(range(120))
+
+
+def test_harmful_samples_and_wrong_labels_go_first_whatever_their_size():
+    evidence = CLEAN._replace(is_harmful_m=IDS > 236, is_wrong_m=IDS > 233)
+    assert IDS[place_influential(evidence, Learning(SIZES, LEARNED), HALF) >= WRONG].tolist() == list(range(234, 240))
+
+
+def test_the_cut_grows_with_the_removed_share_the_scarcity_and_the_noise():
+    def choose(share=0.5, samples=50_000, noise=0.0):
+        return choose_skipped_share(Demand(share, samples, classes=10), noise)
+
+    assert 0 < choose(share=0.9) < choose() < choose(share=0.3)
+    assert choose() < choose(samples=12_000) < choose(noise=0.1) == 1
+
+
+def test_influences_of_both_signs_do_not_cancel():
+    assert measure_sizes(np.array([[3.0, -3.0], [1.0, 1.0]])).tolist() == [3, 1]
+
+
+def test_small_data_small_classes_and_older_formats_keep_the_cover():
+    demands = [Demand(0.5, 12_000, 10), Demand(0.6, 1295, 10), Demand(0.6, 11_500, 100), Demand(0.05, 50_000, 10)]
+    assert [is_large(demand, Rules(FORMAT)) for demand in demands] == [True, False, False, False]
+    assert not is_large(demands[0], Rules(17))
+
+
+@pytest.fixture
+def low_border(monkeypatch):
+    monkeypatch.setattr(influential, "FEWEST_KEPT", 100)
+    monkeypatch.setattr(influential, "FEWEST_OF_CLASS", 1)
+
+
+def read_kept(stage):
+    return (stage / "kept_samples.txt").read_text().splitlines()[1:]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "flags",
+    ["", "--prune_scope global", "--prune_steps 2", "--pruning_algorithm kfac", "--pruning_algorithm el2n",
+     "--epochs 12", "--protocol fedavg"],
+)  # fmt: skip
+def test_a_command_says_that_it_has_kept_the_influential_half(tmp_path, capsys, low_border, flags):
+    folder = prune(tmp_path, *FLAGS, *flags.split())
+    assert "triage kept the most influential samples" in capsys.readouterr().out
+    [stage] = folder.glob("stage2_*")
+    kept = read_kept(stage)
+    assert len(kept) == 150 and load(folder / "comparison.json")["triage"] == {"influential": [0.5]}
+    prune(tmp_path, *FLAGS, *flags.split(), "--overwrite")  # from the stored record
+    assert read_kept(stage) == kept
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("flags", ["--rules 17", "--train_ratio 0.2", ""])
+def test_the_cover_stays_in_older_formats_for_few_samples_and_without_folds(
+    tmp_path, capsys, monkeypatch, low_border, flags
+):
+    if not flags:
+        monkeypatch.setattr(harm, "FEWEST_FOLDS", 1000)
+    prune(tmp_path, *FLAGS, *flags.split())
+    assert "triage kept a cover" in capsys.readouterr().out
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("flags", ["--methods if --sweep 0.5 0.2", "--pruning_algorithm if --train_ratio 0.5 0.2"])
+def test_several_shares_name_the_rule_of_each(tmp_path, capsys, low_border, flags):
+    prune(tmp_path, *flags.split(), "--no-control")
+    shown = capsys.readouterr().out
+    assert "triage at 20 % kept a cover" in shown and "triage at 50 % kept the most influential" in shown
