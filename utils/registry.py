@@ -72,7 +72,7 @@ PREDICTIONS = {  # (TrainedModel, arguments) -> exit code: python -m training.pr
 }
 
 DECODERS = {  # (files, SampleKind) -> where each sample lies, and the samples: by the 'kind' in Arrays.reading
-    "images": "decentralized.data.readers.image_files:decode_images",
+    "images": "decentralized.data.readers.new_media:decode_new_images",
     "audio": "decentralized.data.readers.audio:decode_clips",
     "text": "decentralized.data.readers.text_dataset:decode_texts",
     "table": "decentralized.data.readers.feature_table:decode_rows",

@@ -5,12 +5,14 @@ Legend: R rows, H height, W width.
 
 from __future__ import annotations
 
+import io
 import math
 from pathlib import Path
 
 import numpy as np
 import pandas as pd
 import torch
+from PIL import Image
 
 from decentralized.data.columns.description import Column
 from decentralized.data.columns.row_parts import check_split, draw_test_rows, read_owners, read_parts
@@ -19,6 +21,7 @@ from decentralized.data.columns.targets import encode_targets, match_held_out_cl
 from decentralized.data.core.arrays import Arrays, ReadOptions
 from decentralized.data.core.digests import digest_samples
 from decentralized.data.core.file_search import displayable, files_under, say_skipped
+from decentralized.data.core.held_files import HeldFile
 from decentralized.data.core.near_copies import group_images
 from decentralized.data.labelling import sample_list
 from decentralized.data.labelling.column_roles import ColumnRoles, RoleRequest, check_column_flags, decide_roles
@@ -26,8 +29,17 @@ from decentralized.data.labelling.label_columns import normalize_labels, read_cl
 from decentralized.data.labelling.part_names import check_part_cells
 from decentralized.data.readers import legacy
 from decentralized.data.tables.cell_values import numbers
+from decentralized.data.tables.headers import name_table
 from decentralized.data.tables.notation import parse_amounts
-from decentralized.data.tables.table_files import RARE_SUFFIXES, Table, is_table, plain_name, suffix_of
+from decentralized.data.tables.table_files import (
+    RARE_SUFFIXES,
+    Table,
+    is_table,
+    long_cells,
+    plain_name,
+    read_table,
+    suffix_of,
+)
 from decentralized.data.tables.unread_files import is_data_table
 from decentralized.data.tasks.classification import Classification
 from decentralized.former_names import forward_names
@@ -74,26 +86,7 @@ def read_pixel_tables(path: Path, options: ReadOptions) -> Arrays | None:
     if not is_known_R.any():
         raise UsageError(f"imagefolder: no row of {path} has a label in the column {label!r}")
     cells, source_R, part_R, labels_R = (one[is_known_R] for one in (cells, source_R, part_R, labels_R))
-    if roles.content is None:
-        pixels_RP = cells[list(roles.contents)].to_numpy(dtype=object)
-    else:
-        lines = [cell.split() for cell in cells[roles.content]]
-        if odd := next((i for i, line in enumerate(lines) if len(line) != len(lines[0])), None):
-            raise UsageError(f"imagefolder: {source_R[odd]} has {len(lines[odd])} pixels, but others "
-                             f"{len(lines[0])}")  # fmt: skip
-        pixels_RP = np.array(lines, dtype=object)
-    side = math.isqrt(pixels_RP.shape[1])
-    if side**2 != pixels_RP.shape[1]:
-        raise UsageError(f"imagefolder: {path} has {pixels_RP.shape[1]} pixels for each image, which is not a square")
-    codes, texts_D = pd.factorize(pixels_RP.ravel())
-    distinct = pd.Series(texts_D, dtype=object)
-    values = (np.minimum(*map(parse_amounts(distinct).read, ".,")) if is_one_path else numbers(distinct)[0])[codes]
-    if not np.isfinite(values).all():
-        place = int(np.argmin(np.isfinite(values)))
-        source, cell = source_R[place // side**2], pixels_RP.flat[place]
-        raise UsageError(f"imagefolder: {source}: the pixel {cell!r} is not a number")
-    images = torch.from_numpy(values).view(-1, 1, side, side)
-    images = (images * (255 if images.max() <= 1 else 1)).round().clamp(0, 255).to(torch.uint8)
+    images = read_pixels(cells, roles, source_R, path, is_one_path)
     part_R = read_usage(cells, part_R, source_R, options.rules)
     has_given_validation = "val" in part_R and options.rules.has_checked_parts
     has_given_test = "test" in part_R
@@ -128,6 +121,48 @@ def read_pixel_tables(path: Path, options: ReadOptions) -> Arrays | None:
         digest_n=None if digest_R is None else torch.from_numpy(digest_R)[train],
         val_n=torch.from_numpy(part_R == "val")[train] if has_given_validation else None, has_given_test=has_given_test,
     )  # fmt: skip
+
+
+def read_pixels(
+    cells: pd.DataFrame, roles: ColumnRoles, source_R: np.ndarray, path: Path, is_one_path: bool = True
+) -> torch.Tensor:
+    """Return the images [R, 1, H, W] in these rows. Raises UsageError where a row is no square of numbers."""
+    if roles.content is None:
+        pixels_RP = cells[list(roles.contents)].to_numpy(dtype=object)
+    else:
+        lines = [cell.split() for cell in cells[roles.content]]
+        if odd := next((i for i, line in enumerate(lines) if len(line) != len(lines[0])), None):
+            raise UsageError(f"imagefolder: {source_R[odd]} has {len(lines[odd])} pixels, but others "
+                             f"{len(lines[0])}")  # fmt: skip
+        pixels_RP = np.array(lines, dtype=object)
+    side = math.isqrt(pixels_RP.shape[1])
+    if side**2 != pixels_RP.shape[1]:
+        raise UsageError(f"imagefolder: {path} has {pixels_RP.shape[1]} pixels for each image, which is not a square")
+    codes, texts_D = pd.factorize(pixels_RP.ravel())
+    distinct = pd.Series(texts_D, dtype=object)
+    values = (np.minimum(*map(parse_amounts(distinct).read, ".,")) if is_one_path else numbers(distinct)[0])[codes]
+    if not np.isfinite(values).all():
+        place = int(np.argmin(np.isfinite(values)))
+        source, cell = source_R[place // side**2], pixels_RP.flat[place]
+        raise UsageError(f"imagefolder: {source}: the pixel {cell!r} is not a number")
+    images = torch.from_numpy(values).view(-1, 1, side, side)
+    return (images * (255 if images.max() <= 1 else 1)).round().clamp(0, 255).to(torch.uint8)
+
+
+def list_pixel_rows(file: str) -> list[HeldFile]:
+    """Return an image file for each row of a table of new samples; none if it has no pixels."""
+    with long_cells():
+        table = name_table(read_table(Path(file)), is_new=True)
+    if not has_pixels(table, ReadOptions()):
+        return []
+    roles = decide_roles([table], RoleRequest("pixels", ReadOptions()))
+    source_R = np.array([f"{file}, line {line}" for line in table.line_R.tolist()], dtype=object)
+    files = []
+    for source, image_1HW in zip(source_R, read_pixels(table.cells, roles, source_R, Path(file)), strict=True):
+        content = io.BytesIO()
+        Image.fromarray(image_1HW[0].numpy()).save(content, "PNG")
+        files.append(HeldFile.hold(source, content.getvalue()))
+    return files
 
 
 def _is_rare_table(file: Path) -> bool:

@@ -12,6 +12,7 @@ from torch import Tensor
 from decentralized.data.core.file_search import displayable, find_files
 from decentralized.data.core.held_files import HeldFile
 from decentralized.data.readers.image_files import picture_suffixes
+from decentralized.data.readers.new_media import open_rows
 from decentralized.training.prediction.trained_model import BATCH, TrainedModel
 from decentralized.utils.errors import UsageError, refusal
 
@@ -36,12 +37,7 @@ def files_of(paths: list[str], kind: str) -> Iterator[str]:
         if not found:
             raise UsageError(f"{displayable(path)} contains no {many}.")
         for file in found:
-            if kind != "text" and os.path.splitext(file)[1].lower() in OF_HUB:
-                from decentralized.data.readers.media_table import list_files_in_table  # loads pandas
-
-                yield from list_files_in_table(file)
-            else:
-                yield file
+            yield from [file] if kind == "text" else open_rows(file, kind)
 
 
 def decoded(model: TrainedModel, files: list[str], refused: list[UsageError]) -> Iterator[tuple[str, Tensor]]:

@@ -1,11 +1,15 @@
 """Images as rows of tables, and labels with a column for each class."""
 
 import numpy as np
+import pandas as pd
 import pytest
 from PIL import Image
 
+import decentralized as dl
 from decentralized.data.dataset_loader import load_dataset
+from decentralized.training import predict
 from decentralized.utils.errors import UsageError
+from tests.command import refused
 
 
 def make_rows(count=40):
@@ -58,3 +62,25 @@ def test_a_column_for_each_class(tmp_path):
     assert set(data.task.names) == set(names)
     for image, target in zip(data.inputs_n, data.targets_n, strict=True):
         assert data.task.names[target] == names[int(image.max()) // 80]
+
+
+@pytest.mark.slow
+def test_a_model_predicts_each_row_of_a_new_table(tmp_path, capsys):
+    labels, images = make_rows(80)
+    table = pd.DataFrame(images, columns=[f"pixel{i}" for i in range(16)])
+    table.assign(label=labels).to_csv(tmp_path / "known.csv", index=False)
+    run = dl.train(str(tmp_path / "known.csv"), model="mlp", image_size=8, workers=2, results_dir=tmp_path, quiet=True)
+    new = table[:6]
+    (new / 255).rename_axis("id").to_csv(tmp_path / "shares.tsv", sep="\t")
+    pd.DataFrame({"pixels": [" ".join(map(str, row)) for row in images[:6]]}).to_parquet(tmp_path / "cells.parquet")
+    new.assign(label=1).to_csv(tmp_path / "labelled.csv.gz", index=False)
+    for name in "shares.tsv", "cells.parquet", "labelled.csv.gz":
+        capsys.readouterr()
+        assert predict.main([str(run.folder), str(tmp_path / name)]) == 0
+        assert [line.split("\t")[1] for line in capsys.readouterr().out.splitlines()] == list("010101")
+        assert list(map(str, run.predict(tmp_path / name))) == list("010101")
+
+    (tmp_path / "ages.csv").write_text("age,size\n1,2\n")
+    assert "no column of images" in refused(capsys, predict.main([str(run.folder), str(tmp_path / "ages.csv")]))
+    (tmp_path / "broken.png").write_text("no image")
+    assert "damaged" in refused(capsys, predict.main([str(run.folder), str(tmp_path / "broken.png")]))
