@@ -55,6 +55,8 @@ from decentralized.utils.hub import MODULES, ask_hub, import_library, read_setti
 from decentralized.utils.stored.formats import FORMAT, Rules
 
 DECODERS = ("LMHeadModel", "ForCausalLM")  # how the names of language models end
+# In training, DINOv3 moves its positions at random. No replay could repeat that.
+RANDOM_POSITIONS = ("pos_embed_rescale", "pos_embed_shift", "pos_embed_jitter")
 PROCESSOR = "preprocessor_config.json"
 TEXT_SETTINGS = ("vocabulary", "before", "after")
 # Of each wrapper: the class of transformers that makes its network, and the further arguments that a description keeps.
@@ -192,6 +194,9 @@ def create_image_network(source: Source, wrapper: type[nn.Module], is_pretrained
     """Return the network of transformers within a wrapper. Of CLIP and its kin, that is the half for images."""
     if wrapper is PooledImageClassifier and is_dual_encoder(source.config):
         source.config = source.config.vision_config
+    for name in RANDOM_POSITIONS:
+        if getattr(source.config, name, None) is not None:
+            setattr(source.config, name, None)
     return source.create_network(get_maker(wrapper), is_pretrained)
 
 

@@ -7,6 +7,7 @@ import pytest
 import torch
 from PIL import Image
 
+import decentralized as dl
 from decentralized.networks import features, load_model
 from decentralized.training.core.judge_features import digest_network, open_network
 from decentralized.utils.errors import UsageError
@@ -55,6 +56,15 @@ def test_an_encoder_gives_its_pooled_output(kind, options, transformers, tmp_pat
     torch.testing.assert_close(features(model, pixels.pixel_values), expected)
     assert digest_network(name) == digest_network(name)
     check_rebuilt(model, 3, pixels.pixel_values, tmp_path / "hub")
+
+
+@pytest.mark.parametrize("trainable", ["all", "lora"])
+def test_dinov3_is_fine_tuned_without_random_positions(trainable, transformers, tmp_path):
+    options = VISION | {"num_register_tokens": 2, "pos_embed_shift": 0.1, "pos_embed_jitter": 1.5}
+    publish_encoder(transformers, tmp_path / "hub", "DINOv3ViTModel", options)
+    flags = {"model": f"hf:{tmp_path / 'hub'}", "trainable": trainable, "workers": 2, "epochs": 1, "max_train": 40}
+    runs = [dl.train(**flags, results_dir=tmp_path / name, quiet=True) for name in "ab"]
+    assert runs[0].summary["test_loss"] == runs[1].summary["test_loss"]
 
 
 def test_a_swin_that_refuses_small_images_gets_its_own_size(transformers, tmp_path):

@@ -56,6 +56,8 @@ def join(device: torch.device) -> None:
         set_timeout = getattr(dist, "set_timeout", None) or dist.distributed_c10d._set_pg_timeout  # before 2.14
         set_timeout(WAIT)
         check_same_device_type(device)
+        if device.type == "cuda":  # all must take part in nccl's first call, and mixing leaves some out
+            dist.all_reduce(torch.zeros(1, device=device))
 
 
 def check_same_device_type(device: torch.device) -> None:

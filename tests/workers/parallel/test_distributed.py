@@ -248,8 +248,12 @@ def test_every_process_takes_a_gpu_of_its_own(monkeypatch, has_public_timeout):
     monkeypatch.setattr(torch.distributed.distributed_c10d, "_set_pg_timeout", lambda timeout: done.append("private"))
     public = (lambda timeout: done.append("public")) if has_public_timeout else None
     monkeypatch.setattr(torch.distributed, "set_timeout", public, raising=False)
-    distributed.join(find_device("cuda"))
-    assert done == [("set_device", "cuda:1"), ("init", "cpu:gloo,cuda:nccl"), "public" if public else "private"]
+    device = find_device("cuda")
+    monkeypatch.setattr(torch, "zeros", lambda _, device: str(device))
+    monkeypatch.setattr(torch.distributed, "all_reduce", lambda tensor: done.append(("all_reduce", tensor)))
+    distributed.join(device)
+    assert done[:3] == [("set_device", "cuda:1"), ("init", "cpu:gloo,cuda:nccl"), "public" if public else "private"]
+    assert done[3:] == [("all_reduce", "cuda:1")]  # a process without neighbours would miss NCCL's first call
 
 
 @pytest.mark.slow
