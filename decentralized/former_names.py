@@ -6,6 +6,7 @@ A former name gives way to another package of that name which comes first on the
 
 from __future__ import annotations
 
+import functools
 import importlib
 import importlib.util
 import os
@@ -14,8 +15,11 @@ from importlib.machinery import ModuleSpec, PathFinder
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:  # these take longer to load than the rest of the package
-    from collections.abc import Sequence
+    from collections.abc import Callable, Sequence
     from types import CodeType, ModuleType
+    from typing import TypeVar
+
+    F = TypeVar("F", bound=Callable[..., object])
 
 PACKAGE = "decentralized"
 TOP_LEVEL = {
@@ -104,6 +108,19 @@ def forward_names(module_name: str, module: ModuleType | None = None) -> None:
 
     if places:
         vars(module or sys.modules[module_name])["__getattr__"] = find
+
+
+def accept_keyword(**present_names: str) -> Callable[[F], F]:
+    """Return a decorator with which a function also takes these former keywords."""
+
+    def decorate(function: F) -> F:
+        @functools.wraps(function)
+        def call(*args: object, **keywords: object) -> object:
+            return function(*args, **{present_names.get(name, name): value for name, value in keywords.items()})
+
+        return call  # type: ignore[return-value]
+
+    return decorate
 
 
 def _is_ours(fullname: str, top: str) -> bool:

@@ -196,8 +196,9 @@ def add_team_flags(parser: argparse.ArgumentParser) -> None:
     """Add the flags that a team file records."""
     parser.add_argument("--classes", nargs="+", metavar="NAME", help="all classes, so that owners send no class names")
     parser.add_argument(
-        "--skip_after", type=float, metavar="SECONDS", help="continue without a neighbour that is silent this long "
-        "(default: wait, so that faults change nothing)",
+        "--skip_after", type=float, metavar="SECONDS", help="continue without a neighbour that is silent this long. "
+        "One that stalls but stays connected is not skipped, until its process is ended (default: wait, so that faults "
+        "change nothing)",
     )  # fmt: skip
     parser.add_argument("--no_scores", action="store_true", help="store less on the disk, and give up the scores")
     parser.add_argument(

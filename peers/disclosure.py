@@ -28,7 +28,7 @@ from decentralized.training.storage.kept_models import STATES
 from decentralized.training.trainer import describe_job
 from decentralized.utils.args import Config
 from decentralized.utils.errors import UsageError, show_text
-from decentralized.utils.wording import format_bytes
+from decentralized.utils.wording import count_noun, format_bytes
 from decentralized.workers.engines.row_layout import constants_of
 
 NOT_PRIVATE = "privacy   this is not private: messages can reveal your samples ('check --offline' lists them)"
@@ -38,6 +38,7 @@ OPEN_IN_PRUNING = (
     "how many samples you keep, which under 'auto' tells how many seem harmful or wrong",
     "from the first owner, the eigenvectors of a total that all know",
 )
+FOR_VERDICT = "whether your checked samples seem picked; your test samples and hits by class, and your AUROC"
 MASKED_IN_PRUNING = (
     "the two factors and the diagonal of the last layer's curvature, on your training samples",
     "that layer's gradient on your validation samples, and on each of five to ten folds of them",
@@ -45,6 +46,7 @@ MASKED_IN_PRUNING = (
     "how many validation samples of each class you have, and how many of them the model recognizes",
     "how many of your samples seem harmful, also under random signs, and the total size of their influences",
     "hits and losses of up to four models on your test samples, with their paired differences",
+    FOR_VERDICT,
 )
 RISK_OF_PRUNING = (
     "a gradient can reveal the classes and the last layer's inputs of its validation samples, and a fold may hold only "
@@ -52,17 +54,19 @@ RISK_OF_PRUNING = (
     "'score' shows the part of the rest; comparing the trainings can reveal which samples you removed"
 )
 IN_CORRECTING = (
-    "to all owners: your flags, whether you gave validation samples and have scores, and how many samples you keep",
+    "to all owners: your flags, whether you gave validation samples and have scores, and how many samples you keep, "
+    "which under 'drop' tells how many of your labels seem wrong",
     "masked: how many labels you correct, and how many of your test labels are unchecked; hits and losses of the "
     "models on your test samples; without a judge, how many validation samples of each class you have, and how many of "
-    "them the model recognizes",
-    "your corrections enter the new model, so comparing the trainings can reveal them",
+    f"them the model recognizes; {FOR_VERDICT}",
+    "your corrections enter the new model, so comparing it with stage 1 or with the control on all samples can reveal "
+    "them",
 )
 JUDGE_SUMS = "sums of the judge's features of your training images, of their products, and by label"
 RISK_OF_JUDGE = (
     "the total reveals the mean features of each class; an owner can test whether an image is in the others' data, if "
-    "these have no more images than the judge has features (768 for DINOv2-small); the difference from the sums of "
-    "another run can expose the images or labels that have changed"
+    "these show no more scenes than the judge has features (768 for DINOv2-small), where similar images are one scene; "
+    "the difference from the sums of another run can expose the images or labels that have changed"
 )
 TWO_OWNERS = "with only two owners, masks hide nothing: each can subtract its own part from the total"
 PLANNED = 200  # rounds that are counted; the others are taken to be like them
@@ -301,15 +305,33 @@ def describe_membership_risk(job: TeamJob) -> list[str]:
 
 def describe_exposed_samples(job: TeamJob, features: int) -> list[str]:
     """Return the same for the sums of so many features."""
-    sizes = {k: outline.train for k, outline in job.outlines.items()}
-    largest_other = max(size for k, size in sizes.items() if k != job.shares[0].owner)
-    hidden_samples = sum(sizes.values()) - largest_other  # that owner can subtract its own part
+    hidden_samples = len(job.train_ids) + count_covering_samples(job)
     if hidden_samples > features:
         return []
     return [
         f"privacy   another owner can test whether a given sample is in the data of the rest: these are "
         f"{hidden_samples:,} samples, for {features:,} features"
     ]
+
+
+def describe_exposed_scenes(job: TeamJob, scenes: int, features: int) -> list[str]:
+    """Return the same for the sums of a judge, which have a row for each scene. Before it sends them, an owner knows
+    only its own scenes, and the others' images."""
+    if scenes > features:
+        return []
+    line = (
+        f"privacy   your {len(job.train_ids):,} training images show {count_noun(scenes, 'scene')}, for {features:,} "
+        "features: another owner can test whether a given scene is in the data of the rest"
+    )
+    if scenes + count_covering_samples(job) <= features:
+        return [line]
+    return [f"{line}, unless these have more than {features:,} scenes together"]
+
+
+def count_covering_samples(job: TeamJob) -> int:
+    """Return how many samples hide this owner's in a sum, once the largest other owner has subtracted its part."""
+    others = [outline.train for k, outline in job.outlines.items() if k != job.shares[0].owner]
+    return sum(others) - max(others)
 
 
 def describe_dominance(job: TeamJob, team: Team) -> list[str]:

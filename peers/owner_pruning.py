@@ -10,13 +10,14 @@ from __future__ import annotations
 
 import dataclasses
 from collections.abc import Mapping
+from functools import partial
 from pathlib import Path
 from typing import TypeVar
 
 import numpy as np
 from torch import Tensor
 
-from decentralized.former_names import forward_names
+from decentralized.former_names import accept_keyword, forward_names
 from decentralized.peers import disclosure
 from decentralized.peers.exchange.masks import TENSORS
 from decentralized.peers.exchange.pools import LinkedPool, TeamRefusal
@@ -40,16 +41,17 @@ from decentralized.peers.pruning.pruning_request import (
     check_same_flags,
     exchange_requests,
 )
-from decentralized.peers.pruning.stored_prunings import FIGURE
+from decentralized.peers.pruning.stored_prunings import plot_losses
 from decentralized.peers.pruning.team_influence import TeamInfluence
-from decentralized.peers.pruning.team_verdict import PRUNED, Verdict, compare_models, describe_team_verdict
+from decentralized.peers.pruning.team_verdict import ACCURACY, PRUNED, Verdict, compare_models, describe_team_verdict
 from decentralized.peers.pruning.validation_folds import (
-    Judges,
-    choose_judges,
-    describe_judges,
+    Validation,
+    choose_validation,
     describe_shortage,
+    describe_validation,
     is_hidden,
 )
+from decentralized.pruning.rules.kept_counts import describe_true_share
 from decentralized.training.core.judge_features import check_judged_data
 from decentralized.training.labels.checked_run import has_photographs
 from decentralized.training.labels.label_check import judge_in_two_fits
@@ -62,21 +64,21 @@ from decentralized.training.trainer import Trainer
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.notes import NoteKind, get_kind
 from decentralized.utils.process.progress import say, within
+from decentralized.utils.process.shell_words import quote_word
 from decentralized.utils.registry import AUTO
 from decentralized.utils.stored.checked_json import Record, read_json
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.formats import FORMAT
-from decentralized.utils.stored.pruning_sentences import REWEIGHTED
+from decentralized.utils.stored.pruning_sentences import REWEIGHTED, recommend_stage1
 from decentralized.utils.stored.run_files import read_result, write_json
 from decentralized.utils.stored.score_files import read_scores
+from decentralized.utils.stored.team_stages import CONTROL_FOLDERS, STAGE2_FOLDER
 from decentralized.utils.stored.tensor_files import Unfinished
 from decentralized.utils.wording import count_noun
 
 R = TypeVar("R", Selection, Verdict)
 REQUEST, CASCADE, INFLUENCE, COUNT, STAGE2, CONTROL, COMPARE = range(7)  # of a turn; a second control moves the last
 # In the folder of a pruning:
-STAGE2_FOLDER = "pruned"
-CONTROL_FOLDERS = {"random": "random", "noprune": "all_samples"}
 SELECTION = "selection.json"
 VERDICT = RunFolder.verdict_path.name
 REMOVED = "removed.csv"
@@ -162,23 +164,23 @@ def run_pruning(owner: OwnerRun, pruning: Pruning, requests: Mapping[int, Reques
     job, pool = owner.job, owner.pool
     folder = owner.run.path / pruning.name
 
-    # 1. Choose the validation samples that judge, and go back to the model of stage 1.
+    # 1. Choose the validation samples that count, and go back to the model of stage 1.
     sizes_N = [outline.val for outline in job.outlines.values()]
-    judges = choose_judges(sizes_N, [request.has_checked_samples for request in requests.values()])
-    announce_pruning(pruning, judges, pool)
+    validation = choose_validation(sizes_N, [request.has_checked_samples for request in requests.values()])
+    announce_pruning(pruning, validation, pool)
     stage1 = owner.restore_stage1()
     pool.enter(FINISH)
     model_1D = stage1.model()
-    influence = None if pruning.is_cleaning else TeamInfluence(job, model_1D, judges, pool)
+    influence = None if pruning.is_cleaning else TeamInfluence(job, model_1D, validation, pool)
     if influence:
         owner.links.largest = max(owner.links.largest, influence.largest_message)
 
     # 2. Check the labels, score and select. The choice is stored before the others learn its size, so a restart cannot
     # change it.
     if not (folder / SELECTION).is_file():
-        check = check_labels(owner, pruning.judge, stage1, model_1D, judges) if pruning.checks_labels else None
+        check = check_labels(owner, pruning.judge, stage1, model_1D, validation) if pruning.checks_labels else None
         if influence:
-            cascade_m = score_by_cascade(owner, judges, requests, folder) if pruning.method == "cascade" else None
+            cascade_m = score_by_cascade(owner, validation, requests, folder) if pruning.method == "cascade" else None
             pool.enter(find_phase(owner, INFLUENCE))
             scores_m = influence.score_samples() if cascade_m is None else cascade_m
             selection = own_choice.select_own_samples(pruning, stage1, model_1D, scores_m, influence, check)
@@ -191,7 +193,9 @@ def run_pruning(owner: OwnerRun, pruning: Pruning, requests: Mapping[int, Reques
     selection = read_record(folder / SELECTION, Selection)
     pool.enter(find_phase(owner, COUNT))
     counts_N = share_kept_counts(len(job.train_ids) - len(selection.removed), pool)
-    notes = (list_caveats(owner, judges) if influence else []) + selection.notes
+    notes = (list_caveats(owner, validation) if influence else []) + selection.notes
+    if pruning.share != AUTO:
+        notes += filter(None, [describe_true_share(float(pruning.share), sum(counts_N), int(job.whole_N.sum()))])
     corrected = 0
     if pruning.checks_labels:
         corrected, lines = count_labels(job, selection, pool)
@@ -200,7 +204,8 @@ def run_pruning(owner: OwnerRun, pruning: Pruning, requests: Mapping[int, Reques
     # 3. Train stage 2 and its controls, unless stage 1 stands for them.
     epochs = get_asked_epochs(read_result(owner.run.stage1))
     models, controls = [model_1D], {}
-    for place, training in enumerate(plan_trainings(job, epochs, pruning, selection, counts_N, corrected)):
+    trainings = plan_trainings(job, epochs, pruning, selection, counts_N, corrected)
+    for place, training in enumerate(trainings):
         method, second_job = training.data.origin.method, derive_job(job, training, model_1D)
         name = CONTROL_FOLDERS.get(method, STAGE2_FOLDER)
         with within(name):
@@ -210,47 +215,52 @@ def run_pruning(owner: OwnerRun, pruning: Pruning, requests: Mapping[int, Reques
             controls[method] = list(map(len, second_job.shards))
         elif training.worker_weights != job.config.worker_weights:
             notes.append(REWEIGHTED)
-    if len(models) > PRUNED:
+    if trainings:  # stage 1 has shown that a file of this network gives the tested answers
         write_model(job, owner.fleet, models[PRUNED], RunFolder(folder).model_path)
 
     # 4. Only now are the models tested.
     pool.enter(find_phase(owner, max(COMPARE, CONTROL + len(controls))))
-    verdict = compare_models(job, models, counts_N, pool, notes, controls)
+    verdict = compare_models(job, models, counts_N, pool, notes, controls, selection.has_picked_checks)
+    if trainings and (own_epochs := trainings[0].course.epochs) is not None:
+        verdict = dataclasses.replace(verdict, epochs=[epochs, own_epochs])
     write_record(folder / VERDICT, dataclasses.replace(verdict, pruning=pruning))
 
 
-def announce_pruning(pruning: Pruning, judges: Judges, pool: LinkedPool) -> None:
+@accept_keyword(judges="validation")
+def announce_pruning(pruning: Pruning, validation: Validation, pool: LinkedPool) -> None:
     """Say what will be sent. Raise TeamRefusal where the validation samples are too few for the test of harm."""
-    if pruning.share == AUTO and not pruning.is_cleaning and not judges.folds:
+    if pruning.share == AUTO and not pruning.is_cleaning and not validation.folds:
         raise TeamRefusal(
-            f"for --train_ratio auto, {describe_shortage(judges, pool.names)}: train a new run with more, or give a "
-            "share such as --train_ratio 0.8."
+            f"for --train_ratio auto, {describe_shortage(validation, pool.names)}: train a new run with more, or give "
+            "a share such as --train_ratio 0.8."
         )
     if pruning.method == "relabel":
         say("privacy   a correction sends further sums, and its labels enter the model ('check --offline' has more)")
     else:
         say("privacy   a pruning sends further sums, and how many samples you keep ('check --offline' lists them)")
-    if not pruning.is_cleaning and not is_hidden(judges.sizes_N, G=1):
-        say("privacy   nearly all validation samples that judge are one owner's, so masks hardly hide their gradient")
+    if not pruning.is_cleaning and not is_hidden(validation.sizes_N, G=1):
+        say("privacy   nearly all validation samples that count are one owner's, so masks hardly hide their gradient")
     if pruning.judge:
         say("\n".join(disclosure.describe_judge_sums(len(pool.names))))
 
 
+@accept_keyword(judges="validation")
 def check_labels(
-    owner: OwnerRun, judge: Judge | None, stage1: Trainer, model_1D: Tensor, judges: Judges
+    owner: OwnerRun, judge: Judge | None, stage1: Trainer, model_1D: Tensor, validation: Validation
 ) -> SampleRecord:
     """Return the check of the own labels by a pretrained judge, or else by stage 1. Test labels decide no other."""
     pool = owner.pool
     run = prepare_own_check(stage1, model_1D, pool, others=None)
     if judge is None:
         pool.enter(find_phase(owner, INFLUENCE))
-        others = own_choice.count_recognized(owner.job, model_1D, judges.sizes_N[owner.post.me], pool)
-        return own_choice.try_check(run, lambda: judge_in_two_fits(dataclasses.replace(run, others=others))[1])
+        others = own_choice.count_recognized(owner.job, model_1D, validation.sizes_N[owner.post.me], pool)
+        return own_choice.try_own_check(dataclasses.replace(run, others=others), lambda run: judge_in_two_fits(run)[1])
 
     features_mF, own_sums = team_judge.compute_own_sums(run, judge, pool, find_phase(owner, REQUEST))
     sent = next((sums for sums in owner.state.sent_sums if sums.judge == judge.digest), None)
     if sent is None:
-        for line in disclosure.describe_exposed_samples(owner.job, features=features_mF.shape[1]):
+        scenes = team_judge.count_scenes(run, features_mF)
+        for line in disclosure.describe_exposed_scenes(owner.job, scenes, features=features_mF.shape[1]):
             say(line)
         sent = SentSums(judge.digest, find_phase(owner, REQUEST), TENSORS.width * (own_sums.num_floats + 1))
         owner.state.sent_sums = [*owner.state.sent_sums, sent]
@@ -258,7 +268,8 @@ def check_labels(
         owner.links.largest = max(owner.links.largest, sent.size)
     pool.enter(sent.phase, team_judge.SUMS)  # those of an earlier pruning come from the journal
     total = add_ridge_sums([own_sums], pool)
-    return own_choice.try_check(run, lambda: team_judge.judge_own_labels(run, judge.name, features_mF, own_sums, total))
+    give_verdicts = partial(team_judge.judge_own_labels, name=judge.name, features_mF=features_mF, own=own_sums)
+    return own_choice.try_own_check(run, partial(give_verdicts, total=total))
 
 
 def count_labels(job: TeamJob, selection: Selection, pool: LinkedPool) -> tuple[int, list[str]]:
@@ -279,25 +290,29 @@ def count_labels(job: TeamJob, selection: Selection, pool: LinkedPool) -> tuple[
     return corrected, lines
 
 
-def score_by_cascade(owner: OwnerRun, judges: Judges, requests: Mapping[int, Request], folder: Path) -> np.ndarray:
-    """Return the scores [m] of the command 'score'. Compute them if an owner lacks them, or fewer samples judge."""
-    if len(judges.owners) == len(requests) and all(request.has_scores for request in requests.values()):
+@accept_keyword(judges="validation")
+def score_by_cascade(
+    owner: OwnerRun, validation: Validation, requests: Mapping[int, Request], folder: Path
+) -> np.ndarray:
+    """Return the scores [m] of the command 'score'. Compute them if an owner lacks them, or fewer samples count."""
+    if len(validation.owners) == len(requests) and all(request.has_scores for request in requests.values()):
         return read_scores(owner.run.locate_scores("cascade"))["scores"]
     unfinished = Unfinished(folder / "cascade.unfinished")
     with owner.post.move_phases({SCORE: find_phase(owner, CASCADE)}):
         stage = owner.run.stage1.path
-        scores_n = score_own_samples(owner.job, owner.fleet, owner.pool, stage, unfinished, judges.owners)
+        scores_n = score_own_samples(owner.job, owner.fleet, owner.pool, stage, unfinished, validation.owners)
     unfinished.remove()
     return scores_n[owner.job.train_ids].numpy()
 
 
-def list_caveats(owner: OwnerRun, judges: Judges) -> list[str]:
+@accept_keyword(judges="validation")
+def list_caveats(owner: OwnerRun, validation: Validation) -> list[str]:
     """Return which labels have decided the scores, and what weakens the selection or the verdict."""
-    lines = [describe_judges(judges, owner.team.names)]
-    if not judges.folds:
-        lines.append(f"no sample was tested: {describe_shortage(judges, owner.team.names)}")
+    lines = [describe_validation(validation, owner.team.names)]
+    if not validation.folds:
+        lines.append(f"no sample was tested: {describe_shortage(validation, owner.team.names)}")
     has_drawn_test = any(get_kind(note) == NoteKind.DRAWN_TEST for note in owner.job.own[0].arrays.notes)
-    if judges.is_checked and has_drawn_test:
+    if validation.is_checked and has_drawn_test:
         lines.append("your test samples are drawn from the unchecked labels, whose mistakes can hide a gain")
     return lines
 
@@ -314,6 +329,9 @@ def publish_pruning(owner: OwnerRun, pruning: Pruning) -> list[str]:
     lines = describe_team_verdict(verdict, pruning)
     is_trained = len(verdict.team.losses) > PRUNED
     lines.append(f"model: {RunFolder(folder).model_path if is_trained else owner.run.stage1.model_path}")
+    lead = dataclasses.astuple(verdict.over_stage1.accuracy) if verdict.over_stage1 else None
+    if not verdict.is_withheld and (setback := recommend_stage1(lead, ACCURACY, owner.run.stage1.model_path)):
+        lines.append(setback)
     files = {"your cleaned data": RunFolder(folder).cleaned_path, "your likeliest mistakes": folder / PICTURE}
     lines += [f"{title}: {path}" for title, path in files.items() if path.is_file()]
     if not is_trained:
@@ -321,12 +339,8 @@ def publish_pruning(owner: OwnerRun, pruning: Pruning) -> list[str]:
     if pruning.method != "relabel":
         lines.append(f"your {count_noun(len(selection.removed), 'removed sample')}: {folder / REMOVED}")
     if owner.job.config.plots:
-        from decentralized.peers.pruning.own_loss_figure import plot_own_losses  # loads matplotlib
-
-        stages = [owner.run.stage1.path, folder / STAGE2_FOLDER]
-        stages += [folder / CONTROL_FOLDERS[method] for method in verdict.controls]
-        lines.append(f"loss curves: {plot_own_losses(stages, pruning, verdict, folder / FIGURE)}")
-    return lines
+        lines.append(f"loss curves: {plot_losses(folder)}")
+    return [*lines, f"to draw the losses of all stages: python -m decentralized plot {quote_word(owner.run)} --loss"]
 
 
 def find_phase(owner: OwnerRun, phase: int) -> int:

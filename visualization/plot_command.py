@@ -153,6 +153,7 @@ def main(argv: Sequence[str] | None = None) -> None:
         figure.set_figheight(args.height or figure.get_figheight())
         print(save(fit_figure(figure, panels=args.panels or (), titles=args.title), args.out))
         return
+    args.loss |= len(args.runs) == 1 and not args.plot and has_only_losses(Path(args.runs[0]))
     is_of_stages = bool(args.curves) or (args.loss and len(args.runs) == 1 and not args.seeds and not args.plot)
     is_sheet = len(args.runs) > 1 and not args.seeds
     if is_of_stages:
@@ -181,6 +182,11 @@ def main(argv: Sequence[str] | None = None) -> None:
         paths = draw(args.runs, args.seeds, args.out, args.loss, args.names, write)
     for path in paths:
         print(str(path).encode(errors="backslashreplace").decode(), flush=True)  # a path need not be UTF-8
+
+
+def has_only_losses(folder: Path) -> bool:
+    """Return whether a folder is of an owner's pruned run. Its other figures are in its report."""
+    return any(stage.has_metrics for stage in RunFolder(find_run(folder)).list_team_stages())
 
 
 def draw(

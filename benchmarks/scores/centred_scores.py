@@ -124,9 +124,9 @@ def measure_ranks(stage1: Stage1, method: str) -> dict[str, float]:
 def spoil_validation(stage1: Stage1) -> None:
     """Give every tenth validation sample another label, for the scores alone."""
     ids = stage1.job.val_ids[::10]
-    labels_n = stage1.run.judges.targets_n.clone()
+    labels_n = stage1.run.objective_samples.targets_n.clone()
     labels_n[ids] = (labels_n[ids] + 1 + torch.arange(len(ids)) % 9) % 10
-    stage1.run.judges = replace(stage1.run.judges, targets_n=labels_n)
+    stage1.run.objective_samples = replace(stage1.run.objective_samples, targets_n=labels_n)
 
 
 def write_regression(folder: Path) -> Path:

@@ -58,8 +58,8 @@ def apply_checked_rows(data: A, rows: Sequence[CheckedRow], rules: int = FORMAT)
         cheap_labels[sources[place]] = None if row.cheap == "" else names[int(labels_s[place])]
         labels_s[place] = classes.find(row.checked)[0]
         part_s[place] = row.part or given_s[place]
-    judges = [place for place, row in rows_by_place.items() if part_s[place] != "train" and row.cheap != ""]
-    refuse_picked_rows([cheap_labels[sources[place]] == names[int(labels_s[place])] for place in judges])
+    held_out = [place for place, row in rows_by_place.items() if part_s[place] != "train" and row.cheap != ""]
+    refuse_picked_rows([cheap_labels[sources[place]] == names[int(labels_s[place])] for place in held_out])
     divided = divide_samples(set_classes(data, names), labels_s, part_s, cheap_labels, Rules(rules))
     new_names = [name for name in divided.task.names if name not in data.task.names]
     notes = [f"only checked samples have the class {listed(new_names, most=5)}; {NO_CLASS}"] if new_names else []

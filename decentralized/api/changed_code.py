@@ -172,7 +172,7 @@ def compare_run(config: Config, stage: Path, record: dict[str, Any], measured: d
             return f"a difference in {name}"
 
     # 2. Compare what today's network predicts with the weights of the finished run.
-    if not is_own_code(config, "model") or not RunFolder(stage).is_finished:
+    if not is_own_code(config, "model") or not RunFolder(stage).summary_path.is_file():
         return None
     if _has_other_predictions(build_job(is_nudged=False), stage):
         return "a difference in the predictions of the stored model"

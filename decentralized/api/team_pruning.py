@@ -11,6 +11,7 @@ from decentralized.peers.pruning.stored_prunings import read_pruning_verdict
 from decentralized.peers.pruning.team_verdict import ACCURACY, PRUNED, conclude_verdict
 from decentralized.utils.errors import UsageError
 from decentralized.utils.stored.folder_reader import RunFolder
+from decentralized.utils.stored.team_stages import STAGE2_FOLDER
 
 
 class TeamPruning(Run):
@@ -20,7 +21,7 @@ class TeamPruning(Run):
         pruning, self._results = read_pruning_verdict(RunFolder(folder))
         if len(self._results.team.losses) <= PRUNED:
             raise UsageError(f"this pruning has removed nothing, so its model is stage 1: open {folder.parent}.")
-        super().__init__(folder / "pruned", verdict="\n".join(conclude_verdict(self._results, pruning)))
+        super().__init__(folder / STAGE2_FOLDER, verdict="\n".join(conclude_verdict(self._results, pruning)))
         self.folder = folder
 
     @property

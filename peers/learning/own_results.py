@@ -19,8 +19,8 @@ from decentralized.peers.learning.team_job import TeamJob, make_baseline_job
 from decentralized.peers.learning.team_ridge import add_sums, sum_shard
 from decentralized.training.labels.checked_run import CheckedRun
 from decentralized.training.labels.earlier_corrections import tabulate_for_review
-from decentralized.training.labels.label_check import judge_labels
-from decentralized.training.labels.label_listing import describe_refuted, describe_spared
+from decentralized.training.labels.label_check import judge_labels, make_check
+from decentralized.training.labels.label_listing import list_caveats
 from decentralized.training.labels.label_noise import OtherOwners
 from decentralized.training.labels.label_results import write_results
 from decentralized.training.labels.returned.given_back import write_user_files
@@ -79,7 +79,7 @@ def check_own_labels(trainer: Trainer, model_1D: Tensor, pool: Pool) -> None:
 def prepare_own_check(
     trainer: Trainer, model_1D: Tensor, pool: Pool, others: OtherOwners | None, other_sums_S: Tensor | None = None
 ) -> CheckedRun:
-    """Return what the check of labels needs of an owner's finished training."""
+    """Return what :func:`make_check` needs of an owner's finished training."""
     job = trainer.job
     kept_models = [read_model(job, trainer.run_dir, done) for done in choose_rounds(trainer.done)[:-1]]
     models = [kept_1D for kept_1D in kept_models if kept_1D is not None] + [model_1D]
@@ -98,11 +98,11 @@ def prepare_own_check(
 def write_label_check(run: CheckedRun, has_review: bool) -> None:
     """Judge the labels and write the results, or say why that is not possible."""
     try:
-        check = judge_labels(run)
+        check = make_check(run, judge_labels)
     except UsageError as error:
         say(f"the labels are not checked: {error}")
         return
-    for line in filter(None, [describe_spared(run.job), describe_refuted(check)]):
+    for line in list_caveats(check):
         say(line)
     write_results(check, tabulate_for_review(check), run.job.config.plots, has_review)
     if has_review and run.job.dataset.task.one_class and run.job.execution.rules.has_one_label_check:

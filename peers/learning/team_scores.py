@@ -23,6 +23,7 @@ from torch import Tensor
 
 from decentralized.attribution.cascade import count_ticks, differentiate_run, warn_of_chaos
 from decentralized.attribution.trajectory import Step, StepAdjoint, Trajectory
+from decentralized.former_names import accept_keyword
 from decentralized.peers.exchange.masked_rounds import MaskedFleet, MaskedPeerFleet
 from decentralized.peers.exchange.masks import TENSORS
 from decentralized.peers.exchange.peer_fleet import PeerFleet
@@ -112,21 +113,22 @@ class OwnTrajectory:
         return StepAdjoint(back_1D, products_NB[:1], ids_NB[self.me][None])  # by row, and by worker
 
 
+@accept_keyword(judges="val_owners")
 def score_own_samples(
     job: TeamJob,
     fleet: Fleet,
     pool: Pool,
     stage: Path | None = None,
     unfinished: Unfinished | None = None,
-    judges: Collection[int] = (),
+    val_owners: Collection[int] = (),
 ) -> Tensor:
     """Return the scores [n], float64 and zero outside training. ``fleet``: at the end of the run; ``stage``: the folder
-    with states to replay from; ``unfinished``: where the recursion keeps how far it is; ``judges``: the owners whose
+    with states to replay from; ``unfinished``: where the recursion keeps how far it is; ``val_owners``: whose
     validation samples count (default: all)."""
     has_steps = load_protocol(job.config).has_steps
     total_S = None if has_steps else add_sums(job, pool)
     pool.enter(SCORE)
-    value, gradient_HD, norm_exponent = differentiate_objective(job, fleet, pool, judges)
+    value, gradient_HD, norm_exponent = differentiate_objective(job, fleet, pool, val_owners)
     if total_S is not None:  # all models are one, and each owner has the gradient of its part of F
         slopes_n = differentiate_together(job, total_S, gradient_HD[0].double() * len(pool.present))
         pool.enter(SCORE, 1)
@@ -145,23 +147,24 @@ def score_own_samples(
     return scores_n
 
 
+@accept_keyword(judges="val_owners")
 def differentiate_objective(
-    job: TeamJob, fleet: Fleet, pool: Pool, judges: Collection[int] = ()
+    job: TeamJob, fleet: Fleet, pool: Pool, val_owners: Collection[int] = ()
 ) -> tuple[float, Tensor, int]:
     """Return F, its gradient [H, D] with respect to the final rows of the owners here, and about the binary logarithm
     of the norm of all owners' gradient."""
     rows_ND = fleet.all_rows()
     derivatives = Derivatives(fleet)
     present = list(pool.present)
-    judges = judges or present
+    val_owners = val_owners or present
     values = []
     gradients = []
     for share in job.shares:
-        value_N, gradient_ND = derivatives.validation_gradient(rows_ND, job.judges, share.val_ids)
-        count = len(share.val_ids) if share.owner in judges else 0
+        value_N, gradient_ND = derivatives.validation_gradient(rows_ND, job.objective_samples, share.val_ids)
+        count = len(share.val_ids) if share.owner in val_owners else 0
         values.append(np.array([count * value_N[present].double().sum().item()]))
         gradients.append(count * gradient_ND.double().cpu().numpy())
-    terms = len(present) * sum(job.outlines[k].val for k in judges)
+    terms = len(present) * sum(job.outlines[k].val for k in val_owners)
     scale = choose_scale(gradients, pool) if pool.rules.has_fine_sums else 1.0
     total_HD = pool.add_for_each([scale * gradient for gradient in gradients], TENSORS) / scale
     norm_exponent = WHOLE_BITS - math.frexp(scale * terms)[1]

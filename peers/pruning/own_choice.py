@@ -1,6 +1,6 @@
 """Select among an owner's own samples, by the order of pruning/rules/triage.py. No test sample is read here.
 
-Legend: m training samples and v judging samples of this owner, C classes, D floats of a row, F features.
+Legend: m training samples and v validation samples of this owner, C classes, D floats of a row, F features.
 """
 
 from __future__ import annotations
@@ -26,17 +26,20 @@ from decentralized.peers.pruning.team_influence import TeamInfluence
 from decentralized.pruning.rules import triage
 from decentralized.pruning.rules.influential import Demand, Learning, is_large
 from decentralized.pruning.rules.kept_counts import count_kept
+from decentralized.pruning.rules.stored_harm import describe_few_steps
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.labels.checked_run import CheckedRun
-from decentralized.training.labels.label_check import find_learned_margins, judge_labels, list_samples
+from decentralized.training.labels.label_check import find_learned_margins, judge_labels, list_samples, make_check
+from decentralized.training.labels.label_listing import describe_removal, list_caveats
 from decentralized.training.labels.label_noise import OtherOwners
+from decentralized.training.labels.refit.picked_checks import has_picked_checks
 from decentralized.training.labels.sample_record import SampleRecord
 from decentralized.training.scoring.recorded_run import RecordedRun
 from decentralized.training.trainer import Trainer
 from decentralized.utils.errors import UsageError, show_text
 from decentralized.utils.registry import AUTO
 from decentralized.utils.stored.checked_json import Count, Key
-from decentralized.utils.stored.pruning_sentences import COVER, INFLUENTIAL, describe_triage
+from decentralized.utils.stored.pruning_sentences import COVER, INFLUENTIAL, describe_triage, format_share
 from decentralized.visualization.spreadsheet import write_table
 from decentralized.workers.evaluation import predictions
 
@@ -66,6 +69,7 @@ class Selection:
     removed: list[Removal]
     notes: list[str]
     corrected: Annotated[list[Correction], Key(default=[])] = dataclasses.field(default_factory=list)
+    has_picked_checks: Annotated[bool, Key(default=False)] = False
 
 
 def select_own_samples(
@@ -82,7 +86,7 @@ def select_own_samples(
     labels_m = job.dataset.targets_n[job.train_ids].numpy()
     notes = []
 
-    # 1. A class that the judging samples lack can only harm them, so it is not tested.
+    # 1. A class that the validation samples lack can only harm them, so it is not tested.
     others = count_recognized(job, model_1D, influence.v, pool)
     labels_v = job.dataset.targets_n[job.val_ids][: influence.v]
     counts_C = others.samples_C + labels_v.bincount(minlength=task.num_outputs).numpy()
@@ -93,18 +97,22 @@ def select_own_samples(
     # 2. The test says how many of this owner's samples harm and help. The method's scores say which.
     marks = influence.find_harm(is_tested_m)
     if not influence.has_found_harm:
-        notes += harm.describe_no_harm(sum(influence.judges.sizes_N), is_tested=bool(influence.judges.folds))
+        notes += harm.describe_no_harm(sum(influence.validation.sizes_N), is_tested=bool(influence.validation.folds))
+        notes += describe_few_steps(job.total_steps, remedy="more --epochs in the next team file")
     if pruning.method != "if":
         marks = harm.mark_by_scores(marks, scores_m, is_tested_m)
 
     # 3. The label check adds its doubts.
     run = prepare_own_check(stage1, model_1D, pool, others)
-    record = record or try_check(run, partial(judge_labels, run, has_test=False))
+    if record is None:  # the caveats of a judge come with its results
+        record = try_own_check(run, partial(judge_labels, has_test=False))
+        notes += list_caveats(record)
     if record.failure:
         notes.append(f"your samples were chosen without the label check: {record.failure}")
 
     ids_m = job.train_ids.numpy()
-    evidence = triage.select_evidence(record.add_harm(pruning.method, ids_m, marks), pruning.method, ids_m, scores_m)
+    record = record.add_harm(pruning.method, ids_m, marks)
+    evidence = triage.select_evidence(record, pruning.method, ids_m, scores_m)
 
     # 4. Of the sound samples, a share keeps the influential ones or a cover.
     sizes_m = influence.sizes_m if triage.has_folds(pruning.method) else np.abs(scores_m)
@@ -122,33 +130,43 @@ def select_own_samples(
     reasons_m = np.select([evidence.is_harmful_m, ~evidence.is_sound_m], ["harmful", "wrong label"], "beyond the share")
     count = count_kept(job.whole_N.tolist(), share, job.execution.rules)[pool.post.me] if share else None
     rows = list_removed_rows(places_m, pruning.share, count).tolist()
-    return Selection([Removal(int(job.train_ids[i]), float(scores_m[i]), str(reasons_m[i])) for i in rows], notes)
+    if not evidence.is_sound_m.all():
+        methods = [pruning.method] if evidence.is_harmful_m.any() else []
+        reason = f"each owner keeps {format_share(share or 1)} of its samples: to remove them, use --train_ratio auto"
+        unsound_ids, kept_ids = ids_m[~evidence.is_sound_m], np.delete(ids_m, rows)
+        notes.append(describe_removal(record, methods, unsound_ids, kept_ids, share or AUTO, lambda: reason))
+    removed = [Removal(int(job.train_ids[i]), float(scores_m[i]), str(reasons_m[i])) for i in rows]
+    return Selection(removed, notes, has_picked_checks=has_picked_checks(run))
 
 
 def count_recognized(job: Job, model_1D: Tensor, v: int, pool: Pool) -> OtherOwners:
-    """Return how well a model recognizes the other owners' judging samples. ``v``: how many of the own ones judge."""
+    """Return how well a model recognizes the other owners' validation samples. ``v``: how many own ones count."""
     labels_v = job.dataset.targets_n[job.val_ids][:v]
     predicted_v = predictions(job.engine, model_1D, job.samples, job.val_ids)[0].cpu()[:v]
     return pool_recognized(labels_v, predicted_v, job.dataset.task.num_outputs, pool)
 
 
-def try_check(run: CheckedRun, check_labels: Callable[[], SampleRecord]) -> SampleRecord:
-    """Return a check of the labels. If it fails, no label is doubted, so that the other owners can go on."""
+def try_own_check(run: CheckedRun, give_verdicts: Callable[[CheckedRun], SampleRecord]) -> SampleRecord:
+    """Return a check of the labels. Where a simulation would refuse, no label is doubted: the others must go on."""
     try:
-        return check_labels()
+        return make_check(run, give_verdicts)
     except UsageError as error:
         return dataclasses.replace(list_samples(run, has_test=False), failure=str(error))
 
 
 def embed_own_samples(job: Job, row_1D: Tensor) -> np.ndarray:
-    """Return the inputs [m, F] of the last layer of the owner's own model."""
+    """Return the inputs [m, F] of the last layer of the owner's own model. Unlike a simulation's, they need no check:
+    an owner whose numbers are not finite has been refused during the training (exchange/peer_fleet.py)."""
     run = RecordedRun(dataclasses.replace(job, shards=[job.train_ids]), rounds=0)
     [(features_mF, _)] = run.embed_shards(row_1D)
     return features_mF.numpy()
 
 
 def list_removed_rows(places_m: np.ndarray, share: str, count: int | None = None) -> np.ndarray:
-    """Return the rows that a share leaves out, from the end of the order. ``count``: this owner's part of it."""
+    """Return the rows that a share leaves out, from the end of the order. ``count``: this owner's part of it.
+
+    A simulation refuses a share that would empty a worker. An owner keeps two samples, and a line gives the true share.
+    """
     m = len(places_m)
     if share == AUTO:
         kept = np.flatnonzero(places_m < triage.WRONG)

@@ -12,6 +12,7 @@ from decentralized.peers.pruning.own_choice import Correction, Removal, Selectio
 from decentralized.pruning.jobs.cleaned_run import select_samples, suggest_labels
 from decentralized.training.labels.earlier_corrections import tabulate_for_review
 from decentralized.training.labels.label_results import write_results
+from decentralized.training.labels.refit.picked_checks import has_picked_checks
 from decentralized.training.labels.returned.given_back import write_user_files
 from decentralized.training.labels.sample_record import SampleRecord
 from decentralized.utils.files import replaced
@@ -23,6 +24,12 @@ PICTURE = RunFolder.label_check_path.name.replace(".json", ".png")
 
 def clean_own_labels(action: str, check: SampleRecord) -> Selection:
     """Return the samples that this owner drops, or the labels that it replaces."""
+    return replace(follow_check(action, check), has_picked_checks=has_picked_checks(check.run))
+
+
+def follow_check(action: str, check: SampleRecord) -> Selection:
+    """Return what an action makes of the verdicts. A simulation also refits the last layer on the checked samples. A
+    team does not, since the sums of so few samples would expose them."""
     if check.failure:
         return Selection([], [f"your labels stay, since they cannot be checked: {check.failure}"])
     if action == "relabel":

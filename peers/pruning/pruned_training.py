@@ -133,7 +133,6 @@ def train_pruned(job: TeamJob, pool: LinkedPool, phase: int, folder: Path, notes
     fleet = cast(PeerFleet, job.make_fleet())
     fleet.may_skip = False  # a skipped round would count for or against the pruning
     trainer = Trainer(job, folder, notes=notes, participants=Owner(fleet, pool, is_scored=False), is_finished=False)
-    trainer.is_stage2 = True
     trainer.model_rounds = []  # no label check follows
     with pool.post.move_phases({TRAIN: phase}), trainer.open():
         trainer.run()

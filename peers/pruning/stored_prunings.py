@@ -8,6 +8,7 @@ from decentralized.peers.pruning.pruning_request import Pruning
 from decentralized.peers.pruning.team_verdict import ACCURACY, PRUNED, Verdict, conclude_verdict, name_models
 from decentralized.utils.stored.checked_json import Record, read_json
 from decentralized.utils.stored.folder_reader import RunFolder
+from decentralized.utils.stored.stage_folders import stages_of
 from decentralized.visualization.drawing.picture import Picture
 from decentralized.visualization.report.html_page import Cell, Headline, Table, Text, number
 
@@ -49,9 +50,21 @@ def list_pruning_parts(run: RunFolder) -> list[Table | Picture]:
     parts: list[Table | Picture] = []
     for folder in run.list_team_prunings():
         parts.append(tabulate_models(*read_pruning_verdict(folder)))
-        if (figure := Path(folder, FIGURE)).is_file():
-            parts.append(Picture(figure, "Your losses before and after the team's pruning"))
+        if stages_of(folder):
+            parts.append(Picture(plot_losses(folder.path), "Your losses before and after the team's pruning"))
     return parts
+
+
+def plot_losses(folder: Path) -> Path:
+    """Draw the figure of a pruning as that of a simulation, unless it is up to date. Return its path."""
+    from decentralized.visualization.drawing.redrawing import is_up_to_date  # these load matplotlib
+    from decentralized.visualization.drawing.style import save
+    from decentralized.visualization.plot_utils import draw_stage_losses
+
+    path = folder / FIGURE
+    if is_up_to_date(path, [RunFolder(folder).verdict_path]):
+        return path
+    return save(draw_stage_losses(folder, has_both=True), path)
 
 
 def tabulate_models(pruning: Pruning, verdict: Verdict) -> Table:

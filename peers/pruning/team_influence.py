@@ -1,7 +1,7 @@
 """IF (utils/influence.py) and the test of harm (attribution/harm.py) for one owner's samples, from masked sums.
 
-Legend: m training samples and v judging samples of this owner, G folds, F features, A = F + 1 with a bias, C classes,
-D floats of a row, R draws of signs.
+Legend: m training samples and v validation samples of this owner, G folds, F features, A = F + 1 with a bias,
+C classes, D floats of a row, R draws of signs.
 """
 
 from __future__ import annotations
@@ -14,11 +14,12 @@ import torch
 from torch import Tensor
 
 from decentralized.attribution import harm
+from decentralized.former_names import accept_keyword
 from decentralized.peers.exchange.masks import TENSORS
 from decentralized.peers.exchange.pools import LinkedPool, TeamRefusal
 from decentralized.peers.learning.team_job import TeamJob
 from decentralized.peers.learning.team_scores import choose_scale
-from decentralized.peers.pruning.validation_folds import Judges, deal_own_samples
+from decentralized.peers.pruning.validation_folds import Validation, deal_own_samples
 from decentralized.pruning.rules.influential import measure_sizes
 from decentralized.training.scoring.recorded_run import RecordedRun
 from decentralized.utils import influence
@@ -30,12 +31,13 @@ BATCH_SIZE = 1024
 class TeamInfluence(harm.Team):
     """Hold the last layer of the team's model, with its inputs at this owner. All owners must make the same calls."""
 
-    def __init__(self, job: TeamJob, model_1D: Tensor, judges: Judges, pool: LinkedPool):
+    @accept_keyword(judges="validation")
+    def __init__(self, job: TeamJob, model_1D: Tensor, validation: Validation, pool: LinkedPool):
         self.task = job.samples.task
-        self.judges = judges
+        self.validation = validation
         self.pool = pool
         self.team_size = int(job.whole_N.sum())
-        self.v = judges.sizes_N[pool.post.me]  # all validation samples of this owner, or none
+        self.v = validation.sizes_N[pool.post.me]  # all validation samples of this owner, or none
         self.seed = job.config.seed
         self.has_found_harm = False
         self.sizes_m: np.ndarray | None = None  # of the influences on the folds, once the test is made
@@ -51,6 +53,8 @@ class TeamInfluence(harm.Team):
         if len(self.layer_CA) != self.task.num_outputs or self.layer.train_features.shape[:-1] != job.train_ids.shape:
             raise TeamRefusal("a pruning needs a network whose last linear layer gives its outputs: change --model.")
 
+    judges = property(lambda self: self.validation)  # its released name
+
     @property
     def largest_message(self) -> int:
         """Return a bound on the bytes of a message."""
@@ -61,14 +65,14 @@ class TeamInfluence(harm.Team):
         layer, v = self.layer, self.v
         inputs_mA, _ = harm.read_samples(self.layer_CA, layer.train_features, layer.train_targets)
         inputs_vA, _ = harm.read_samples(self.layer_CA, layer.val_features[:v], layer.val_targets[:v])
-        gradient_CA = self._add_tensors(layer.val_residuals[:v].T @ inputs_vA) / sum(self.judges.sizes_N)
+        gradient_CA = self._add_tensors(layer.val_residuals[:v].T @ inputs_vA) / sum(self.validation.sizes_N)
         curvature = self.fit_curvature(self.layer_CA, inputs_mA, self.task.weights(layer.train_targets))
         influences_m1 = harm.measure_fold_influences(curvature, [gradient_CA], inputs_mA, layer.train_residuals)
         return influences_m1[:, 0] / self.team_size
 
     def find_harm(self, is_tested_m: np.ndarray) -> harm.Harm:
         """Return which samples harm and which help, and note whether the team's test has found anything."""
-        if not self.judges.folds:
+        if not self.validation.folds:
             return harm.Harm.none(len(is_tested_m))
         result = harm.find_harmful_samples(
             self.layer_CA,
@@ -89,8 +93,8 @@ class TeamInfluence(harm.Team):
 
     def deal_folds(self, v: int) -> harm.Folds:
         """Return the folds of the run, which hide enough samples."""
-        own_v = deal_own_samples(self.judges, self.pool.post.me, self.seed or 0, self.pool.rules)
-        return harm.Folds(self.judges.folds, sum(self.judges.sizes_N), torch.from_numpy(own_v))
+        own_v = deal_own_samples(self.validation, self.pool.post.me, self.seed or 0, self.pool.rules)
+        return harm.Folds(self.validation.folds, sum(self.validation.sizes_N), torch.from_numpy(own_v))
 
     def add_gradients(self, gradients: Iterable[Tensor]) -> list[Tensor]:
         """Return all owners' gradient [C, A] of each fold."""

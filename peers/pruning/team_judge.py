@@ -67,6 +67,13 @@ def sum_training_images(run: CheckedRun, features_mF: Tensor) -> Sums:
     return Sums.of_samples(merged_mF[:n], targets_nC, weight_m[:n] * task.weights(labels_n).cpu())
 
 
+def count_scenes(run: CheckedRun, features_mF: Tensor) -> int:
+    """Return how many rows these sums have. The frames of a scene are one row, if they have the same label."""
+    job = replace_inputs(run, features_mF).job
+    _, weight_m = merge_frames(job, (torch.arange(len(features_mF)) < len(job.train_ids)).double())
+    return round(float(weight_m.sum()))
+
+
 def judge_own_labels(run: CheckedRun, name: str, features_mF: Tensor, own: Sums, total: Sums) -> SampleRecord:
     """Return the verdicts on the own labels, from the features and from the sums of the unscaled ones."""
     moments, _ = standardize_sums(total, 1)

@@ -8,28 +8,36 @@ from __future__ import annotations
 
 import math
 from collections.abc import Mapping, Sequence
-from dataclasses import astuple, dataclass, field
-from typing import Annotated
+from dataclasses import astuple, dataclass, field, replace
+from typing import Annotated, Any
 
 import numpy as np
 import scipy.stats
 import torch
 from torch import Tensor
 
+from decentralized.data.tasks.task import Task
 from decentralized.peers.exchange.pools import LinkedPool
 from decentralized.peers.learning.team_job import TeamJob
 from decentralized.peers.pruning.pruning_request import Pruning
-from decentralized.utils.registry import AUTO
+from decentralized.pruning.stage2.losing_groups import find_losing_classes, list_missed_classes
+from decentralized.training.measuring.final_result import figures_of, measure_lead
+from decentralized.training.measuring.guessing import is_guessing_classes
+from decentralized.training.measuring.owner_figures import compute_answers
+from decentralized.utils.registry import AUTO, AUTO_SELECTION
 from decentralized.utils.statistics import FEWEST_TO_COMPARE, paired_interval
 from decentralized.utils.stored.checked_json import Count, Key
 from decentralized.utils.stored.pruning_sentences import (
     EQUAL_STEPS,
     NOTHING_REMOVED,
-    describe_differences,
+    SUBJECTS,
+    describe_losers,
     describe_missed_classes,
+    describe_verdict,
     spell_method,
 )
 from decentralized.utils.stored.run_result import Metric
+from decentralized.utils.stored.sentences import WORSE, describe_relation
 from decentralized.workers.evaluation import losses_of_each, predictions
 
 ALL, PRUNED, RANDOM = range(3)
@@ -80,6 +88,14 @@ class Verdict:
     over_equal_steps: Lead | None = None
     controls: Annotated[list[str], Key(default=["random"])] = field(default_factory=lambda: ["random"])
     pruning: Pruning | None = None
+    epochs: list[float] | None = None  # of both stages, if stage 2 has its own length
+    has_picked_checks: Annotated[bool, Key(default=False)] = False  # at any owner
+    is_guessing: Annotated[bool, Key(default=False)] = False  # stage 1
+
+    @property
+    def is_withheld(self) -> bool:
+        """Return whether the test cannot tell which model is better."""
+        return self.has_picked_checks or self.is_guessing
 
 
 def compare_models(
@@ -89,18 +105,20 @@ def compare_models(
     pool: LinkedPool,
     notes: list[str],
     controls: Mapping[str, Sequence[int]] | None = None,
+    has_picked_checks: bool = False,
 ) -> Verdict:
-    """Test the models [1, D] with the other owners. ``controls``: the owners' samples [N] in each, by its method."""
+    """Test the models [1, D] with the other owners. ``controls``: the owners' samples [N] in each, by its method.
+    ``has_picked_checks``: this owner has."""
     controls = {"random": kept_counts} if controls is None else controls
     M = len(models)
     labels_k = job.dataset.test_targets_m
     ids_k = torch.arange(len(labels_k))
     models_MD = torch.cat(list(models))
-    hits_Mk = (predictions(job.engine, models_MD, job.test_samples, ids_k).cpu() == labels_k).numpy()
+    predicted_Mk = predictions(job.engine, models_MD, job.test_samples, ids_k).cpu().numpy()
+    hits_Mk = predicted_Mk == labels_k.numpy()
     losses_Mk = losses_of_each(job.engine, models_MD, job.test_samples, ids_k).cpu().numpy()
     if M > 1:
-        missed = [c for c in labels_k.unique().tolist() if not hits_Mk[PRUNED, labels_k.numpy() == c].any()]
-        notes = notes + describe_missed_classes([job.dataset.task.names[c] for c in missed], "test sample of yours")
+        notes = notes + describe_own_losses(job.dataset.task, labels_k.numpy(), predicted_Mk)
     sizes_MN = np.array([job.whole_N.tolist(), kept_counts, *controls.values()][:M])
     own = Results(len(ids_k), sizes_MN[:, pool.post.me].tolist(), hits_Mk.mean(1).tolist(), losses_Mk.mean(1).tolist())
 
@@ -111,15 +129,49 @@ def compare_models(
     if M == 1 or count < FEWEST_TO_COMPARE:
         return Verdict(team, own, None, None, notes, controls=list(controls))
 
-    def measure_lead(other: int) -> Lead:
+    def compare_with(other: int) -> Lead:
         return Lead(
             accuracy=compare_hits(hits_Mk[PRUNED], hits_Mk[other], count, pool),
             loss=compare_losses(losses_Mk[PRUNED] - losses_Mk[other], count, pool),
         )
 
-    over_stage1 = measure_lead(ALL)
-    leads = {method: measure_lead(model) for model, method in enumerate(controls, start=PRUNED + 1)}
-    return Verdict(team, own, over_stage1, leads.get("random"), notes, leads.get("noprune"), list(controls))
+    over_stage1 = compare_with(ALL)
+    leads = {method: compare_with(model) for model, method in enumerate(controls, start=PRUNED + 1)}
+    verdict = Verdict(team, own, over_stage1, leads.get("random"), notes, leads.get("noprune"), list(controls))
+    if not pool.rules.has_guarded_team_verdict:
+        return replace(verdict, has_picked_checks=has_picked_checks)
+    [picking_owners] = pool.count([[int(has_picked_checks)]])
+    is_guessing = is_team_guessing(job, models[ALL], pool)
+    return replace(verdict, has_picked_checks=bool(picking_owners), is_guessing=is_guessing)
+
+
+def describe_own_losses(task: Task, labels_k: np.ndarray, predicted_Mk: np.ndarray) -> list[str]:
+    """Return what this owner has lost by stage 2, which the team's mean can hide. A simulation tests the classes on all
+    test samples. Sums of paired results by class would be too few to hide an owner's part."""
+    if not len(labels_k):
+        return []
+    predicted = predicted_Mk[ALL], predicted_Mk[PRUNED]
+    before, after = (figures_of(task, predicted_k, labels_k) for predicted_k in predicted)
+    lines = describe_missed_classes(list_missed_classes(after), "test sample of yours")
+    if losers := find_losing_classes(before, after, task.names, labels_k, predicted):
+        lines.append(f"on your test samples, {describe_losers(losers, ACCURACY)}")
+    lead = measure_lead(task, predicted_Mk[PRUNED], predicted_Mk[ALL], labels_k)
+    if len(labels_k) >= FEWEST_TO_COMPARE and describe_relation(lead, ACCURACY) == WORSE:
+        lines.append(f"on your test samples, the new model is worse than stage 1 ({ACCURACY.format_change(lead)})")
+    return lines
+
+
+def is_team_guessing(job: TeamJob, model_1D: Tensor, pool: LinkedPool) -> bool:
+    """Return whether a constant answer would do as well as this model, on all owners' test samples."""
+    labels_k, C = job.dataset.test_targets_m.numpy(), job.dataset.task.num_outputs
+    [answers] = compute_answers(job, job.make_fleet(), model_1D)
+    own_2C = [np.bincount(labels, minlength=C) for labels in (labels_k, labels_k[answers.predicted_m == labels_k])]
+    counts_C, hits_C = pool.count([np.concatenate(own_2C)]).reshape(2, C)
+    own_auroc = answers.measure_auroc(labels_k)  # areas do not add up, so their mean stands for the team's
+    auroc_sum, tested = pool.add([len(labels_k) * np.array([own_auroc, 1]) if np.isfinite(own_auroc) else np.zeros(2)])
+    counts_C, hits_C = counts_C[counts_C > 0], hits_C[counts_C > 0]
+    accuracy, balanced_accuracy = hits_C.sum() / counts_C.sum(), np.mean(hits_C / counts_C)
+    return is_guessing_classes(counts_C, accuracy, balanced_accuracy, auroc_sum / tested if tested else 0)
 
 
 def compare_hits(hits_k: np.ndarray, other_hits_k: np.ndarray, count: int, pool: LinkedPool) -> Change:
@@ -158,12 +210,31 @@ def conclude_verdict(verdict: Verdict, pruning: Pruning) -> list[str]:
         return [NOTHING_REMOVED if pruning.share == AUTO else "this share removes nothing, so nothing was trained"]
     if verdict.over_stage1 is None:
         return [f"no verdict: that needs {FEWEST_TO_COMPARE} test samples in the team"]
+    subject = SUBJECTS.get(pruning.method) or f"pruning by {spell_method(pruning.method)}"
+    text = str(describe_verdict(make_comparison(verdict, pruning), ACCURACY, subject, "over all owners' test samples"))
+    if verdict.is_withheld:
+        return [text]
     leads = {"random": verdict.over_random, "all samples": verdict.over_stage1, EQUAL_STEPS: verdict.over_equal_steps}
-    over_random, over_stage1, over_equal_steps = (astuple(lead.accuracy) if lead else None for lead in leads.values())
-    scope = "over all owners' test samples"
-    accuracies = describe_differences(pruning.method, ACCURACY, over_stage1, over_random, scope, over_equal_steps)
-    losses = ", ".join(f"{lead.loss} against {name}" for name, lead in leads.items() if lead)
-    return [str(accuracies), f"  loss: {losses}"]
+    return [text, "  loss: " + ", ".join(f"{lead.loss} against {name}" for name, lead in leads.items() if lead)]
+
+
+def make_comparison(verdict: Verdict, pruning: Pruning) -> dict[str, Any]:
+    """Return the verdict as a simulation records it, so that it gets the same words and the same caveats.
+
+    It names no command that separates scores and selection, since a team has no method ``random_scores``."""
+    samples = verdict.team.training_samples
+    leads = {"stage1": verdict.over_stage1, "random": verdict.over_random, "equal_steps": verdict.over_equal_steps}
+    return {
+        "algorithm": pruning.method,
+        "ratio": samples[PRUNED] / samples[ALL],
+        "selection": None if pruning.is_cleaning else AUTO_SELECTION,
+        "is_continued": pruning.is_continued,
+        "epochs": verdict.epochs,
+        "saved": {"samples": samples[: PRUNED + 1]},
+        "has_picked_checks": verdict.has_picked_checks,
+        "is_guessing": verdict.is_guessing,
+        **{f"over_{name}": astuple(lead.accuracy) for name, lead in leads.items() if lead},
+    }
 
 
 def tabulate_results(verdict: Verdict, names: Sequence[str]) -> list[str]:

@@ -1,10 +1,10 @@
-"""Choose whose validation samples judge a pruning, and deal them out to the folds of the test of harm.
+"""Choose whose validation samples decide a pruning, and deal them out to the folds of the test of harm.
 
 The folds follow from the sizes and the seed on which the owners have agreed, and from nothing that a command can
 change. So all prunings of a run have the same folds. Sums over other folds could be subtracted, and would show
 single samples.
 
-Legend: N owners, G folds, v judging samples of an owner.
+Legend: N owners, G folds, v validation samples of an owner.
 """
 
 from __future__ import annotations
@@ -14,6 +14,7 @@ from dataclasses import dataclass
 
 import numpy as np
 
+from decentralized.former_names import accept_keyword, forward_names
 from decentralized.utils.random import numpy_rng
 from decentralized.utils.stored.formats import Rules
 from decentralized.utils.wording import count_noun
@@ -25,15 +26,15 @@ FEWEST_HIDDEN = 5  # samples that remain in a fold when any owner subtracts its 
 
 
 @dataclass(frozen=True)
-class Judges:
-    """Hold how many validation samples of each owner judge. ``is_checked``: the owners gave these themselves."""
+class Validation:
+    """Hold how many validation samples of each owner count. ``is_checked``: the owners gave these themselves."""
 
     sizes_N: Sequence[int]
     is_checked: bool
 
     @property
     def owners(self) -> list[int]:
-        """Return the owners whose samples judge."""
+        """Return the owners whose samples count."""
         return [k for k, size in enumerate(self.sizes_N) if size]
 
     @property
@@ -42,12 +43,12 @@ class Judges:
         return max((G for G in range(FEWEST_FOLDS, MOST_FOLDS + 1) if is_hidden(self.sizes_N, G)), default=0)
 
 
-def choose_judges(sizes_N: Sequence[int], is_checked_N: Sequence[bool]) -> Judges:
+def choose_validation(sizes_N: Sequence[int], is_checked_N: Sequence[bool]) -> Validation:
     """Return the checked samples if any owner has some, and otherwise all validation samples."""
     if not any(is_checked_N):
-        return Judges(sizes_N, is_checked=False)
+        return Validation(sizes_N, is_checked=False)
     checked_N = [size if is_checked else 0 for size, is_checked in zip(sizes_N, is_checked_N, strict=True)]
-    return Judges(checked_N, is_checked=True)
+    return Validation(checked_N, is_checked=True)
 
 
 def deal_samples(sizes_N: Sequence[int], G: int) -> list[np.ndarray]:
@@ -55,11 +56,12 @@ def deal_samples(sizes_N: Sequence[int], G: int) -> list[np.ndarray]:
     return np.split(np.arange(sum(sizes_N)) % G, np.cumsum(sizes_N)[:-1])
 
 
-def deal_own_samples(judges: Judges, owner: int, seed: int, rules: Rules) -> np.ndarray:
+@accept_keyword(judges="validation")
+def deal_own_samples(validation: Validation, owner: int, seed: int, rules: Rules) -> np.ndarray:
     """Return the fold [v] of each sample of one owner.
 
     Rows that are sorted by class would give all folds the same mix of classes, whose chance would look like harm."""
-    folds_v = deal_samples(judges.sizes_N, judges.folds)[owner]
+    folds_v = deal_samples(validation.sizes_N, validation.folds)[owner]
     return numpy_rng(seed, "folds of harm", owner).permutation(folds_v) if rules.has_permuted_folds else folds_v
 
 
@@ -69,24 +71,28 @@ def is_hidden(sizes_N: Sequence[int], G: int) -> bool:
     return bool((counts_NG.sum(0) - counts_NG).min() >= FEWEST_HIDDEN)
 
 
-def describe_judges(judges: Judges, names: Sequence[str]) -> str:
+def describe_validation(validation: Validation, names: Sequence[str]) -> str:
     """Return which samples decide the scores."""
-    sizes = ", ".join(f"{names[k]} {judges.sizes_N[k]:,}" for k in judges.owners)
-    samples = count_noun(sum(judges.sizes_N), "validation sample")
-    if judges.is_checked:
+    sizes = ", ".join(f"{names[k]} {validation.sizes_N[k]:,}" for k in validation.owners)
+    samples = count_noun(sum(validation.sizes_N), "validation sample")
+    if validation.is_checked:
         return f"scored only against the {samples} that owners gave ({sizes})"
     return f"scored against {samples} drawn from the training data, whose mistakes they share ({sizes})"
 
 
-def describe_shortage(judges: Judges, names: Sequence[str]) -> str:
+@accept_keyword(judges="validation")
+def describe_shortage(validation: Validation, names: Sequence[str]) -> str:
     """Return how many validation samples the test of harm needs, and at which owners they would do."""
-    enough_N = list(judges.sizes_N)
+    enough_N = list(validation.sizes_N)
     while not is_hidden(enough_N, FEWEST_FOLDS):
         enough_N[enough_N.index(min(enough_N))] += 1
-    missing_N = np.subtract(enough_N, judges.sizes_N)
+    missing_N = np.subtract(enough_N, validation.sizes_N)
     additions = ", ".join(f"{name} {missing}" for name, missing in zip(names, missing_N, strict=True) if missing)
-    kind = "checked" if judges.is_checked else "validation"
+    kind = "checked" if validation.is_checked else "validation"
     return (
         f"the test of harm needs {FEWEST_FOLDS * FEWEST_HIDDEN} {kind} samples outside any one owner, {FEWEST_HIDDEN} "
         f"in each fold, which takes {missing_N.sum()} more ({additions})"
     )
+
+
+forward_names(__name__)

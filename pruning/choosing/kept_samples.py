@@ -25,7 +25,7 @@ from decentralized.pruning.rules.triage import keep_sound, store_marks
 from decentralized.pruning.stage2.stage2_plan import draw_as_many
 from decentralized.pruning.stage2.stage2_record import Origin, Stage2, count_steps_and_folds, find_controlled_method
 from decentralized.pruning.stage2.stage2_settings import configure_stage2
-from decentralized.training.labels.label_listing import describe_counts, list_caveats
+from decentralized.training.labels.label_listing import describe_removal, list_caveats
 from decentralized.training.labels.pruning_doubts import suspect_labels
 from decentralized.training.labels.record_store import load_record
 from decentralized.training.scoring.score_cache import load_pruning_scores
@@ -132,21 +132,17 @@ def describe_unsound(
     stage1: Stage1, harmful: np.ndarray, wrong: np.ndarray, kept_ids: np.ndarray, ratio: Share, method: str = ""
 ) -> str:
     """Return how many samples harm or seem wrong, how many of them stay and why, and the flags that remove them."""
-    record = load_record(stage1, is_pruning=True)
-    line = "; ".join(describe_counts(record, [stage1.label(method)] if method and len(harmful) else []))
-    unsound = np.concatenate([harmful, wrong])
-    if excused := len(np.setdiff1d(np.flatnonzero(record.is_wrong_n), unsound)):
-        line += f"; {count_noun(excused, 'wrong label')} may stay, being helpful or without weight"
-    staying = int(np.isin(unsound, kept_ids).sum())
-    if not staying:
-        pruning = "the pruning" if ratio == AUTO else f"the pruning to {format_share(ratio)}"
-        return f"{line}; {pruning} removes {'the other' if excused else 'these'} training samples"
-    line += f"; the pruning keeps {staying:,} of {'the others' if excused else 'them'}, because"
-    if ratio == AUTO:
-        return f"{line} no class or worker may be emptied"
+    record, unsound = load_record(stage1, is_pruning=True), np.concatenate([harmful, wrong])
+    methods = [stage1.label(method)] if method and len(harmful) else []
+    return describe_removal(record, methods, unsound, kept_ids, ratio, lambda: explain_staying(stage1, unsound, ratio))
+
+
+def explain_staying(stage1: Stage1, unsound: np.ndarray, ratio: Share) -> str:
+    """Return why a share keeps some of these samples, and the flags that remove them."""
+    assert ratio != AUTO
     selection = stage1.choose_selection(ratio)
     entry = get_selection_entry(selection)
-    sound_share = 1 - (len(harmful) + len(wrong)) / len(stage1.job.train_ids)
+    sound_share = 1 - len(unsound) / len(stage1.job.train_ids)
     flags = [f"--train_ratio {np.floor(100 * sound_share) / 100:g}"] if ratio > sound_share else []
     if stage1.config.prune_scope == "worker":
         reason = f"each worker keeps {format_share(ratio)} of its shard"
@@ -157,7 +153,7 @@ def describe_unsound(
     if flags and entry.has_harm_test and stage1.config.dp_noise is None:
         flags = ["--train_ratio auto"]
     advice = f": to remove them, use {' '.join(flags)}" if flags else ""
-    return f"{line} {reason}{advice}"
+    return reason + advice
 
 
 forward_names(__name__)

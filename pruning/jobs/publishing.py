@@ -25,10 +25,11 @@ from decentralized.utils.stored.pruning_sentences import (
     describe_comparison,
     format_share,
     is_unchanged,
+    recommend_stage1,
 )
 from decentralized.utils.stored.run_result import Metric
 from decentralized.utils.stored.score_files import name_with_formula
-from decentralized.utils.stored.sentences import WORSE, announce_drawing, describe_old_report, describe_relation
+from decentralized.utils.stored.sentences import announce_drawing, describe_old_report
 
 
 def publish_run(stage1: FinishedRun, results: dict[str, Any], check: SampleRecord | None = None) -> None:
@@ -77,8 +78,7 @@ def describe_new_model(stage1: FinishedRun, comparison: dict[str, Any]) -> str:
 def describe_setback(stage1: FinishedRun, comparison: dict[str, Any]) -> str:
     """Return a line if the new model is significantly worse than stage 1."""
     lead = comparison["refits"]["stage2"]["lead"] if comparison.get("refits") else comparison["over_stage1"]
-    is_worse = lead is not None and describe_relation(lead, Metric.of(stage1.summary)) == WORSE
-    return f"this model is significantly worse than stage 1: {stage1.run_dir}" if is_worse else ""
+    return recommend_stage1(lead, Metric.of(stage1.summary), stage1.run_dir)
 
 
 def publish_results(stage1: FinishedRun) -> None:

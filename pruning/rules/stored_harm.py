@@ -133,13 +133,18 @@ def explain_missing_harm(stage1: Stage1, method: str, share: Share) -> dict[str,
     v = len(stage1.run.val_ids)
     is_possible = has_one_model(stage1) if has_own_test(method) else locate_harm(stage1).stem in read_parts(stage1)
     lines = harm.describe_no_harm(v, is_tested=v >= harm.FEWEST_FOLDS and is_possible)
-    if is_possible and not has_own_test(method) and stage1.run.num_steps < FEW_STEPS.stop:
+    if is_possible and not has_own_test(method):
         is_measured = stage1.run.num_steps in FEW_STEPS and v >= ENOUGH_FOR_KFAC
         remedy = "--pruning_algorithm kfac, or more --epochs" if is_measured else "more --epochs"
-        lines.append(f"after so few steps, this test often misses harm: use {remedy}")
+        lines += describe_few_steps(stage1.run.num_steps, remedy)
     if stage1.config.prune_steps > 1:
         lines[0] = f"in the first step, {lines[0]}"
     return {"no_harm": lines}
+
+
+def describe_few_steps(steps: int, remedy: str) -> list[str]:
+    """Return a line if the training was too short for IF's test of harm."""
+    return [f"after so few steps, this test often misses harm: use {remedy}"] if steps < FEW_STEPS.stop else []
 
 
 def has_sign(method: str) -> bool:

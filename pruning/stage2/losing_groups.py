@@ -77,21 +77,30 @@ def find_losers(
 ) -> list[Loser]:
     """List the classes and workers that lost from one summary to another. ``names``: of the outputs. ``predicted``:
     by both runs for the test samples; without that, classes are tested unpaired and findings not at all."""
-    losers = []
-    if (classes := read_classes(before)) and (later := read_classes(after)):
-        has_recalls, place_of = classes.metric.is_share, {name: c for c, name in enumerate(names)}
-        places = [place_of[name] for name in classes.names]
-        if predicted:
-            compare = compare_recall if has_recalls else compare_area
-            losers += classes.list_losers(later, np.array([compare(c, targets_m, *predicted) for c in places]))
-        elif has_recalls:
-            counts_G = np.bincount(targets_m, minlength=len(names))[places]
-            errors = (estimate_share_errors(one.values_G, counts_G) for one in (classes, later))
-            losers += classes.list_losers(later, compare_unpaired(classes.measure_loss(later), *errors))
+    losers = find_losing_classes(before, after, names, targets_m, predicted)
     if (workers := read_workers(before)) and (later := read_workers(after)):
         errors_2 = estimate_errors(before, workers), estimate_errors(after, later)
         losers += workers.list_losers(later, compare_unpaired(workers.measure_loss(later), *errors_2))
     return losers
+
+
+def find_losing_classes(
+    before: Summary, after: Summary, names: Sequence[str], targets_m: np.ndarray, predicted: Sequence[np.ndarray] = ()
+) -> list[Loser]:
+    """List only the classes that lost."""
+    classes, later = read_classes(before), read_classes(after)
+    if not classes or not later:
+        return []
+    has_recalls, place_of = classes.metric.is_share, {name: c for c, name in enumerate(names)}
+    places = [place_of[name] for name in classes.names]
+    if predicted:
+        compare = compare_recall if has_recalls else compare_area
+        return classes.list_losers(later, np.array([compare(c, targets_m, *predicted) for c in places]))
+    if not has_recalls:
+        return []
+    counts_G = np.bincount(targets_m, minlength=len(names))[places]
+    errors = (estimate_share_errors(one.values_G, counts_G) for one in (classes, later))
+    return classes.list_losers(later, compare_unpaired(classes.measure_loss(later), *errors))
 
 
 def compare_unpaired(losses_G: np.ndarray, before_G: np.ndarray, after_G: np.ndarray) -> np.ndarray:

@@ -155,6 +155,7 @@ def test_a_module_gives_the_names_that_left_it():
         "visualization.reading.compared_stages": "CONTROLS",
         "decentralized.utils.config.defaults": "models_language choose_recipe needs_sgd choose_table_network",
         "decentralized.utils.config.network_defaults": "GOSSIP_RECIPE choose_fine_tuning",
+        "peers.pruning.validation_folds": "Judges choose_judges describe_judges",
         "decentralized.utils.config.augmentation": "choose_photo_augment",
         "decentralized.utils.config.second_network": "list_chosen_settings",
         "decentralized.utils.config.pruning_flags": "IMAGE_DEFAULTS",

@@ -123,11 +123,16 @@ class Job:
         return self._kept[name]
 
     @cached_property
-    def judges(self) -> Samples:
-        """Return the samples with the losses by which they judge models."""
+    def objective_samples(self) -> Samples:
+        """Return the samples with the objective as their loss. Those of the validation set measure a model."""
         if self.objective == "loss":
             return self.samples
         return dataclasses.replace(self.samples, task=self.samples.task.judge_by(self.objective))
+
+    @property
+    def judges(self) -> Samples:
+        """Return ``objective_samples``, under its released name."""
+        return self.objective_samples
 
     @cached_property
     def byzantine(self) -> Byzantine | None:

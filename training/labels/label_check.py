@@ -6,6 +6,7 @@ Legend: S states, m samples (training, validation, test), C outputs, F features 
 from __future__ import annotations
 
 import dataclasses
+from collections.abc import Callable
 from functools import partial
 
 import numpy as np
@@ -44,8 +45,14 @@ FEWEST_IN_TEAM = 10  # of an owner, where the other owners tell how good the mod
 @count_time(CHOOSING)
 def check_labels(run: FinishedRun, has_test: bool = True, is_quick: bool = False) -> SampleRecord:
     """Judge every label of a simulated run. ``is_quick``: by three of its models instead of eight."""
-    record = judge_labels(set_picked_aside(prepare_check(run, is_quick)), has_test)
-    if model_outputs.find_scenes(record.run) is None:
+    return make_check(prepare_check(run, is_quick), partial(judge_labels, has_test=has_test))
+
+
+def make_check(run: CheckedRun, give_verdicts: Callable[[CheckedRun], SampleRecord]) -> SampleRecord:
+    """Prepare a run, and return the verdicts on its labels. Every check comes this way, so all have the same guards: a
+    simulation's and a real owner's, by the run's own models or by a pretrained judge."""
+    record = give_verdicts(set_picked_aside(run))
+    if record.judge or model_outputs.find_scenes(record.run) is None:  # a judge finds the scenes by its own features
         return record
     return dataclasses.replace(record, seen_tests=count_seen_tests(run.job))
 

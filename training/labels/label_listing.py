@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import math
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Any
 
 import numpy as np
@@ -24,9 +24,10 @@ from decentralized.training.labels.label_check import has_rows
 from decentralized.training.labels.misfiled_batches import Batch
 from decentralized.training.labels.refit.checked_judgement import FEWEST_TO_REFIT, can_refit, find_checked, find_spared
 from decentralized.training.labels.sample_record import PARTS, TEST, VAL, Rule, SampleRecord, WrongCounts
+from decentralized.utils.registry import AUTO, Share
 from decentralized.utils.statistics import measure_detection
 from decentralized.utils.stored.formats import FORMAT
-from decentralized.utils.stored.pruning_sentences import USE_PICKED, describe_judge, spell_method
+from decentralized.utils.stored.pruning_sentences import USE_PICKED, describe_judge, format_share, spell_method
 from decentralized.utils.wording import count_noun
 
 RECORDED = 50  # of the most suspicious samples, for the report
@@ -194,6 +195,26 @@ def describe_counts(record: SampleRecord, methods: Sequence[str]) -> list[str]:
             line += f" ({(is_harmful_n & record.is_wrong_n).sum():,} both harmful and wrong)"
         lines.append(line)
     return lines
+
+
+def describe_removal(
+    record: SampleRecord,
+    methods: Sequence[str],
+    unsound_ids: np.ndarray,
+    kept_ids: np.ndarray,
+    share: Share,
+    explain_staying: Callable[[], str],
+) -> str:
+    """Return those counts, and how many of these samples a pruning keeps. ``explain_staying`` says why a share does."""
+    line = "; ".join(describe_counts(record, methods))
+    if excused := len(np.setdiff1d(np.flatnonzero(record.is_wrong_n), unsound_ids)):
+        line += f"; {count_noun(excused, 'wrong label')} may stay, being helpful or without weight"
+    staying = int(np.isin(unsound_ids, kept_ids).sum())
+    if not staying:
+        pruning = "the pruning" if share == AUTO else f"the pruning to {format_share(share)}"
+        return f"{line}; {pruning} removes {'the other' if excused else 'these'} training samples"
+    reason = "no class or worker may be emptied" if share == AUTO else explain_staying()
+    return f"{line}; the pruning keeps {staying:,} of {'the others' if excused else 'them'}, because {reason}"
 
 
 def describe_rules(record: SampleRecord) -> str:

@@ -32,6 +32,7 @@ from decentralized.training.labels.label_check import (
     judge_labels,
     judge_together,
     list_samples,
+    make_check,
     measure_margins,
 )
 from decentralized.training.labels.label_noise import Judgement
@@ -42,7 +43,6 @@ from decentralized.training.labels.refit.checked_judgement import (
     judge_by_refit,
     solve_without_checked_scenes,
 )
-from decentralized.training.labels.refit.picked_checks import set_picked_aside
 from decentralized.training.labels.related_samples import count_seen_tests, load_related
 from decentralized.training.labels.sample_record import TEST, VAL, JudgeResult, Rule, SampleRecord
 from decentralized.utils.stored.formats import Rules
@@ -65,14 +65,13 @@ def check_with_network(run: CheckedRun, name: str) -> SampleRecord:
     n = len(job.train_ids)
     features_mF = compute_features(job, name)
     features_mF = (features_mF - features_mF[:n].mean(0)) / features_mF[:n].std(0).clamp(min=CONSTANT)
-    return check_with_features(run, name, features_mF)
+    return make_check(run, partial(check_with_features, name=name, features_mF=features_mF))
 
 
 def check_with_features(run: CheckedRun, name: str, features_mF: Tensor) -> SampleRecord:
     """Return the same from that network's standardized features. A real owner's run has the sums of the others."""
     job = run.job
     n = len(job.train_ids)
-    run = set_picked_aside(run)
     judge = replace_inputs(run, features_mF)
     unjudged = list_samples(judge, has_test=True)
 

@@ -42,7 +42,7 @@ def score_folds(
 ) -> tuple[Tensor, Tensor]:
     """Return these scores, and the influences [G, n] on the cross-entropy of each fold."""
     job = run.job
-    sets = [batch_samples(run.judges, run.val_ids), *batch_folds(job.samples, folds)]
+    sets = [batch_samples(run.objective_samples, run.val_ids), *batch_folds(job.samples, folds)]
     scores_Qn = sum_over_models(run, options, batch_samples(job.samples, job.train_ids), sets, progress)
     return scores_Qn[0] / len(run.val_ids), scores_Qn[1:]
 
@@ -51,7 +51,7 @@ def score_queries(run: RecordedRun, options: Options, progress: Progress) -> Ten
     """Return the scores [Q, n] for each sample that judges the run: for its margin, or without classes for its loss."""
     samples = run.job.samples
     train = batch_samples(samples, run.job.train_ids)
-    queries = batch_samples(run.judges, run.val_ids)
+    queries = batch_samples(run.objective_samples, run.val_ids)
     if samples.task.one_class:
         train = train._replace(loss=weigh_classes(samples, kfac.compute_tempered_losses))
         queries = queries._replace(loss=kfac.negate_margins)

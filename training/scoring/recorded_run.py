@@ -62,7 +62,8 @@ class RecordedRun:
         is_differentiated: bool = True,
     ):  # fmt: skip
         self.job = job
-        self.val_ids, self.judges = job.val_ids, job.judges  # the samples that judge, and of what they are
+        self.val_ids = job.val_ids
+        self.objective_samples = job.objective_samples  # which these ids refer to
         self.unfinished: Unfinished | None = None
         self._each = False
         self._draw: int | None = None  # the key of the samples that stand for all
@@ -261,6 +262,10 @@ class RecordedRun:
         self._final = self._final.to(self.device)
         return self._final
 
+    judges = property(  # the released name
+        lambda self: self.objective_samples, lambda self, samples: setattr(self, "objective_samples", samples)
+    )
+
     @contextlib.contextmanager
     def judged_by(
         self, ids: Tensor, samples: Samples | None = None, each: bool = False, unfinished: Unfinished | None = None
@@ -268,12 +273,13 @@ class RecordedRun:
         """Within it a part of the validation set stands for all of it, or others of these samples do. ``each``: not by
         their mean, but each by itself, so that there are Q objectives of a model instead of one. ``unfinished``: where
         a method saves how far it is with these."""
-        whole = self.val_ids, self.judges, self._each, self.unfinished
-        self.val_ids, self.judges, self._each, self.unfinished = ids, samples or self.judges, each, unfinished
+        whole = self.val_ids, self.objective_samples, self._each, self.unfinished
+        self.val_ids, self._each, self.unfinished = ids, each, unfinished
+        self.objective_samples = samples or self.objective_samples
         try:
             yield
         finally:
-            self.val_ids, self.judges, self._each, self.unfinished = whole
+            self.val_ids, self.objective_samples, self._each, self.unfinished = whole
 
     @contextlib.contextmanager
     def draw_samples(self, t: int) -> Iterator[None]:
@@ -433,16 +439,17 @@ class RecordedRun:
     def validation_gradient(self, rows_RD: Tensor) -> tuple[Tensor, Tensor]:
         """Mean validation loss [R] and its gradient [R, D]."""
         if self._each:
-            losses_Q, gradient_QD = self.derivatives.gradients_of(rows_RD, self.judges, self.val_ids)
+            losses_Q, gradient_QD = self.derivatives.gradients_of(rows_RD, self.objective_samples, self.val_ids)
             return losses_Q[None], gradient_QD[:, None]
         if self._draw is None or len(rows_RD) == 1 or len(self.val_ids) <= DRAWN:
-            return self.derivatives.validation_gradient(rows_RD, self.judges, self.val_ids)
+            return self.derivatives.validation_gradient(rows_RD, self.objective_samples, self.val_ids)
         loss_R = torch.empty_like(rows_RD[:, 0])
         gradient_RD = torch.empty_like(rows_RD)
         for k in range(len(rows_RD)):
             row = slice(k, k + 1)
             ids = self._draw_from(self.val_ids, k)
-            loss_R[row], gradient_RD[row] = self.derivatives.validation_gradient(rows_RD[row], self.judges, ids)
+            loss_1, gradient_1D = self.derivatives.validation_gradient(rows_RD[row], self.objective_samples, ids)
+            loss_R[row], gradient_RD[row] = loss_1, gradient_1D
         return loss_R, gradient_RD
 
     def training_gradient(self, row_1D: Tensor, size: int, key: int) -> Tensor:
@@ -490,7 +497,7 @@ class RecordedRun:
 
     def last_layer(self, weights_N: Tensor) -> LastLayer:
         """The last linear layer of the model that is this average of the final rows."""
-        samples, task, judge = self.job.samples, self.job.samples.task, self.judges.task
+        samples, task, objective = self.job.samples, self.job.samples.task, self.objective_samples.task
         final_ND = self.final()  # may be replayed, hence not inside no_grad
         if (weights_N == weights_N[0]).all():
             row_D = sum(final_ND) / len(final_ND)  # the bits of Fleet.consensus, whose pass the label check shares
@@ -507,11 +514,11 @@ class RecordedRun:
             return features_mF, outputs_mC.double(), samples.targets_n[send(ids_m, self.device)]
 
         train_mF, train_mC, targets_m = of(samples, self.job.train_ids)
-        val_vF, val_vC, targets_v = of(self.judges, self.val_ids)
+        val_vF, val_vC, targets_v = of(self.objective_samples, self.val_ids)
         return LastLayer(
             layer, train_mF, targets_m, val_vF, targets_v, task.curvatures(train_mC, targets_m),
-            task.residuals(train_mC, targets_m), judge.residuals(val_vC, targets_v),
-            task.weights(targets_m), judge.weigh(val_vC, targets_v), task.has_own_loss,
+            task.residuals(train_mC, targets_m), objective.residuals(val_vC, targets_v),
+            task.weights(targets_m), objective.weigh(val_vC, targets_v), task.has_own_loss,
             self.layer_fits.setdefault(tuple(weights_N.tolist()), {}),
         )  # fmt: skip
 

@@ -46,7 +46,12 @@ from decentralized.training.scoring.method_limits import (
 )
 from decentralized.training.scoring.own_methods import label_method
 from decentralized.training.scoring.retrain import StoredResults
-from decentralized.training.scoring.stage1 import FEW_VALIDATION_SAMPLES, Stage1, describe_objective, warn_of_few_judges
+from decentralized.training.scoring.stage1 import (
+    FEW_VALIDATION_SAMPLES,
+    Stage1,
+    describe_objective,
+    warn_of_small_validation,
+)
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.digest import digest_tensors
 from decentralized.utils.errors import UsageError
@@ -81,7 +86,7 @@ def warn_of_guessing(stage1: Stage1) -> None:
 def introduce_pruning(config: PruningConfig, job: Job) -> None:
     """Name the selection, and give the warnings that the flags determine. A command prints each of them only once."""
     announce_selections(config, job)
-    warn_of_few_judges(config, job)
+    warn_of_small_validation(config, job)
     is_measured = config.audit or config.smoothness  # which then decides
     steps = count_planned_steps(config, job)
     pruning = list_ranking_methods(config, choose_selection(config, job, config.train_ratio, config.selection))

@@ -19,6 +19,7 @@ import torch
 from torch import Tensor
 
 from decentralized.attribution.method import weigh_workers
+from decentralized.former_names import accept_keyword
 from decentralized.training.core.data_split import split_data
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.protocols import load_protocol
@@ -61,16 +62,17 @@ def reseed_job(job: Job, repeat: int, kept_ids: Tensor | None = None) -> Job:
     return dataclasses.replace(other, topology=job.topology, objective=job.objective, decisions=dict(job.decisions))
 
 
-def compute_objective(job: Job, fleet: Fleet, target: str, judges: Tensor | None = None) -> Tensor:
+@accept_keyword(judges="val_ids")
+def compute_objective(job: Job, fleet: Fleet, target: str, val_ids: Tensor | None = None) -> Tensor:
     """Return the validation objective F of each replica [M] (see ``attribution.method``), on the validation
-    samples with the ids ``judges`` (default: all)."""
-    ids = job.val_ids if judges is None else judges
+    samples with the ids ``val_ids`` (default: all)."""
+    ids = job.val_ids if val_ids is None else val_ids
     if target == "consensus":
-        return fleet.evaluate(job.judges, ids, fleet.consensus())["loss"].cpu()
+        return fleet.evaluate(job.objective_samples, ids, fleet.consensus())["loss"].cpu()
     if target.startswith("worker:"):
         rows = fleet.rows_RD[int(target[7:]) :: fleet.num_workers]
-        return fleet.evaluate(job.judges, ids, rows)["loss"].cpu()
-    loss_R = fleet.evaluate(job.judges, ids)["loss"]
+        return fleet.evaluate(job.objective_samples, ids, rows)["loss"].cpu()
+    loss_R = fleet.evaluate(job.objective_samples, ids)["loss"]
     return loss_R.cpu().view(fleet.replicas, -1) @ weigh_workers(fleet.num_workers, target)
 
 

@@ -81,12 +81,12 @@ def load_scores(stage1: ScoredRun, method: str, fold: tuple[int, int] | None = N
     scoring_needs.check_scoring_memory(config, stage1.job, method)
     name = stage1.label(method)
     label = name if fold is None else f"{name}, fold {fold[0] + 1} of {fold[1]}"
-    judges = run.val_ids if fold is None else select_fold(run, *fold)
+    val_ids = run.val_ids if fold is None else select_fold(run, *fold)
     options = select_options(config, method)
     digest = digest_json([settings, run.job.execution.to_json()])[:12]
     unfinished = Unfinished(RunFolder(stage1.folder).influence_path / f"{name}-{digest}.unfinished")
     with bar(load_method(method).ticks(run, options), f"scoring with {label}", "step", config.quiet) as ticks:
-        with run.judged_by(judges, unfinished=unfinished):
+        with run.judged_by(val_ids, unfinished=unfinished):
             scores_n = score_samples(method, run, options, ticks.update)
         run.finish_replay()
     run.release()

@@ -202,14 +202,14 @@ def open_stage1(config: PruningConfig, introduce: Introduce | None = None) -> St
     if config.rules is None and found.job.execution.rules <= last_centred:  # a program has not resolved its settings
         config = dataclasses.replace(config, rules=int(last_centred))
     job = dataclasses.replace(found.job, objective=objective)
-    warn_of_few_judges(config, job)
+    warn_of_small_validation(config, job)
     run = RecordedRun(job, summary["rounds"], run_dir, config.memory_gb * 1e9, is_differentiated=False)
     run.set_final(final.tensors)
     set_outdated_scores_aside(folder, config)
     return Stage1(config, folder, run_dir, job, run, summary, found.final_state)
 
 
-def warn_of_few_judges(config: PruningConfig, job: Job) -> None:
+def warn_of_small_validation(config: PruningConfig, job: Job) -> None:
     """Warn where the validation samples are too few for any score, or for the scores of a class."""
     if config.only_explains:
         return
@@ -419,4 +419,5 @@ def sheet_of(job: Job, scores_m: np.ndarray) -> tuple[np.ndarray, np.ndarray, np
     return plotted_n, strata_n, scores_m, job.train_ids.numpy(), names
 
 
+warn_of_few_judges = warn_of_small_validation  # its released name
 forward_names(__name__)

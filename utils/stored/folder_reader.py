@@ -3,6 +3,7 @@ neither NumPy nor PyTorch. Arrays are read by run_files.py and score_files.py.
 
     results/NAME                                    a run: it holds stages and what was computed of them, or seeds
     results/NAME/stage1, stage2_<method>_<share>    a stage: one training
+    results/NAME/pruning_<method>_<share>/pruned    a stage 2 of a real owner (team_stages.py)
     results/NAME/seed-<s>                           the run of one of several seeds
 """
 
@@ -15,7 +16,7 @@ from pathlib import Path
 from typing import Any
 
 from decentralized.utils.errors import UsageError
-from decentralized.utils.stored import schema
+from decentralized.utils.stored import schema, team_stages
 from decentralized.utils.stored.checked_json import Number, Numbers, Record, read_json, read_lines
 from decentralized.utils.stored.formats import NewerFormat
 from decentralized.utils.stored.run_result import Metric, Result
@@ -179,6 +180,19 @@ class RunFolder:
         """Return whether it holds a finished pruning of a team."""
         return self.path.name.startswith("pruning_") and self.verdict_path.is_file()
 
+    @property
+    def is_team_stage(self) -> bool:
+        """Return whether it is named as a training of a team's pruning, in the run of an owner."""
+        pruning = self.path.parent
+        is_named = self.path.name in team_stages.STAGE_FOLDERS and team_stages.PRUNING_NAME.fullmatch(pruning.name)
+        return bool(is_named) and RunFolder(pruning.parent).agreed_path.is_file()
+
+    def list_team_stages(self) -> list[RunFolder]:
+        """List the trainings of an owner's prunings, or those of the one pruning in this folder."""
+        prunings = [self.path, *sorted(self.path.glob("pruning_*"))]
+        stages = [RunFolder(pruning / name) for pruning in prunings for name in team_stages.STAGE_FOLDERS]
+        return [stage for stage in stages if stage.is_team_stage and stage.path.is_dir()]
+
     # ---- how far it has come ----------------------------------------------------------------------
 
     @property
@@ -194,7 +208,7 @@ class RunFolder:
     @property
     def is_finished(self) -> bool:
         """Return whether this stage, or all seeds below this folder, have ended."""
-        return self.summary_path.is_file()
+        return RunFolder(self.path.parent).is_team_pruning if self.is_team_stage else self.summary_path.is_file()
 
     @property
     def has_labels(self) -> bool:
@@ -223,7 +237,12 @@ class RunFolder:
     @property
     def parent(self) -> RunFolder:
         """Return the run of a stage, or the folder above a seed."""
-        return RunFolder(self.path.parent)
+        return RunFolder(self.path.parent.parent if self.is_team_stage else self.path.parent)
+
+    @property
+    def stage_name(self) -> str:
+        """Return the path of a stage within its run."""
+        return f"{self.path.parent.name}/{self.path.name}" if self.is_team_stage else self.path.name
 
     @property
     def unpruned(self) -> RunFolder:
@@ -258,7 +277,7 @@ class RunFolder:
     @property
     def is_stage2(self) -> bool:
         """Return whether it is named as a training on pruned data."""
-        return self.path.name.startswith("stage2_")
+        return self.path.name.startswith("stage2_") or self.is_team_stage
 
     @property
     def is_seed(self) -> bool:
@@ -297,6 +316,9 @@ class RunFolder:
         record = _open(self.config_path) if self.has_run else Record(self.config_path, {})
         setup = record.convert(schema.Setup)
         record.check(setup["task"] is None or setup["task"]["metrics"], "task.metrics is empty")
+        if self.is_team_stage:
+            stage1, verdict_path = self.parent.stage1.read_result(), RunFolder(self.path.parent).verdict_path
+            setup["pruning"] = team_stages.read_pruning(self.path, verdict_path, stage1.epochs if stage1 else 0.0)
         return setup
 
     def read_metric(self) -> Metric:
@@ -307,7 +329,14 @@ class RunFolder:
 
     def read_result(self) -> Result | None:
         """Read the result of a stage, or of all seeds; None before the end."""
-        return Result.of(read_json(self.summary_path), self.summary_path) if self.is_finished else None
+        return Result.of(self.read_summary(), self.summary_path) if self.is_finished else None
+
+    def read_summary(self) -> dict[str, Any]:
+        """Read the summary of a finished stage, or of all seeds."""
+        if self.is_team_stage and self.is_finished:
+            *_, last_evaluation = {}, *self.read_evaluations()
+            return team_stages.read_summary(self.path, RunFolder(self.path.parent).verdict_path, last_evaluation)
+        return read_json(self.summary_path)
 
     def read_first_epoch(self) -> float:
         """Read the epoch of stage 1 at which this stage continues; 0 if it starts anew."""

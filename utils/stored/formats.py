@@ -402,6 +402,8 @@ class Rules(int):
     has_recorded_choices = Since(18)
     # records count the epochs that whole rounds amount to; before, those that were asked for
     has_true_length = Since(18)
+    # a team sums whether checked samples are picked, and whether stage 1 guesses; before, it always gave a verdict
+    has_guarded_team_verdict = Since(18)
 
 
 def record_rules(rules: int) -> dict[str, int]:

@@ -186,10 +186,11 @@ def has_too_few_seeds(record: Mapping[str, Any]) -> bool:
     return record.get("seeds") == 2
 
 
-def describe_verdict(record: Mapping[str, Any], metric: Metric, subject: str = "") -> str | None:
+def describe_verdict(record: Mapping[str, Any], metric: Metric, subject: str = "", scope: str = "") -> str | None:
     """Return what a comparison shows: a heading, and an indented line for each difference and each caveat.
 
-    ``subject`` replaces the usual beginning, "pruning by IF (cover)". Return None where nothing could be compared.
+    ``subject`` replaces the usual beginning, "pruning by IF (cover)", and ``scope`` what the intervals cover. Return
+    None where nothing could be compared.
     """
     subject = subject or SUBJECTS.get(record["algorithm"]) or f"pruning by {name_pruning(record)}"
     if is_unchanged(record):
@@ -210,7 +211,7 @@ def describe_verdict(record: Mapping[str, Any], metric: Metric, subject: str = "
             lines.append(f"on average {metric.format_change((change[0], math.nan, math.nan))} over {other}")
         text: str | None = "\n  ".join([*lines, *describe_losers(losers, metric).splitlines()])
     else:
-        scope = f"over {seeds} seeds" if seeds > 1 else "over the test samples"
+        scope = scope or (f"over {seeds} seeds" if seeds > 1 else "over the test samples")
         text = describe_differences(
             record["algorithm"], metric, over_stage1, over_random, scope, over_equal_steps, losers, subject
         )
@@ -286,6 +287,12 @@ def _list_caveats(record: Mapping[str, Any]) -> list[str]:
         if entry.reassurance:
             caveats[-1] += f"; {entry.reassurance}"
     return caveats
+
+
+def recommend_stage1(lead: Interval | None, metric: Metric, model: Path) -> str:
+    """Return a line with stage 1's model if the new one, which has this lead over it, is significantly worse."""
+    is_worse = lead is not None and describe_relation(lead, metric) == WORSE
+    return f"this model is significantly worse than stage 1: {model}" if is_worse else ""
 
 
 def describe_doubt(doubt: str) -> str:

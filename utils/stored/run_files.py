@@ -104,7 +104,7 @@ def read_result(run_dir: PathLike) -> dict[str, Any]:
     """summary.json of a finished run. Raises UsageError where a value that others are compared with is missing or
     is none (a loss and a distance may be null: they were not finite)."""
     path = RunFolder(run_dir).summary_path
-    record = Record(path, read_json(path))
+    record = Record(path, RunFolder(run_dir).read_summary())
     record.metric = find_metric(record).name
     record.convert(Ending)
     return record.values

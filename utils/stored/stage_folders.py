@@ -14,9 +14,11 @@ MOST_LISTED_RUNS = 5  # of those that an error suggests
 
 
 def stages_of(folder: PathLike) -> list[Path]:
-    """The folder itself if it is a stage directory, else the stages right in it: stage1, then every stage2_*."""
+    """The folder itself if it is a stage directory, else its stages: stage1, every stage2_*, and those of a team."""
     run = RunFolder(folder)
-    return [run.path] if run.has_metrics else [stage.path for stage in run.list_stages() if stage.has_metrics]
+    if run.has_metrics:
+        return [run.path]
+    return [stage.path for stage in (*run.list_stages(), *run.list_team_stages()) if stage.has_metrics]
 
 
 def seeds_of(folder: PathLike) -> list[Path]:

@@ -15,7 +15,8 @@ from decentralized.utils.errors import UsageError
 from decentralized.utils.files import PathLike
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.pruning_sentences import name_pruning, name_stage2
-from decentralized.utils.stored.stage_folders import first_stage, is_stage, no_run, seeds_of
+from decentralized.utils.stored.stage_folders import first_stage, is_stage, no_run, seeds_of, stages_of
+from decentralized.utils.stored.team_stages import STAGE2_FOLDER
 from decentralized.visualization.reading.run_names import name_rows, read_seeds_row
 from decentralized.visualization.reading.stage_groups import StageGroup, group_named_folders, group_stages, is_control
 
@@ -27,9 +28,18 @@ MOST_PRUNINGS = 6  # of a run, in a figure that has not asked for all of them
 
 def find_run(folder: Path) -> Path:
     """Return the folder of a run, given itself or one of its stages. A stage 2 that was pruned again is a run."""
+    folder = enter_team_pruning(folder)
     if not is_stage(folder) or RunFolder(folder).has_stage2:
         return folder
-    return folder.parent if folder.name not in ("", "..") else folder.resolve().parent
+    return RunFolder(folder if folder.name not in ("", "..") else folder.resolve()).parent.path
+
+
+def enter_team_pruning(folder: Path) -> Path:
+    """Return stage 2 for the folder of a team's pruning, and any other folder as it is."""
+    for path in folder / STAGE2_FOLDER, folder, folder.resolve() / STAGE2_FOLDER, folder.resolve():  # it may be "."
+        if RunFolder(path).is_team_stage and is_stage(path):
+            return path
+    return folder
 
 
 def choose_stages(folder: Path) -> list[StageGroup]:
@@ -37,6 +47,7 @@ def choose_stages(folder: Path) -> list[StageGroup]:
 
     Controls are left out unless there is nothing else. Raises UsageError where stage 1 is missing.
     """
+    folder = enter_team_pruning(folder)
     run = find_run(folder)
     groups = group_stages(run)
     if not groups and not is_stage(folder):
@@ -54,7 +65,7 @@ def choose_stages(folder: Path) -> list[StageGroup]:
 
 def list_prunings(run: Path) -> list[StageGroup]:
     """Return the stages 2 in the folder of a run. Controls are left out unless there is nothing else."""
-    groups = [group for name, group in _group_inner_stages(run).items() if RunFolder(name).is_stage2]
+    groups = [group for group in _group_inner_stages(run).values() if RunFolder(group.stages[0]).is_stage2]
     return [group for group in groups if not all(map(is_control, _list_own_stages(group)))] or groups
 
 
@@ -76,6 +87,8 @@ def add_random_controls(groups: Sequence[StageGroup]) -> list[StageGroup]:
     stage1, *prunings = groups
     if not prunings:
         return [stage1]
+    if RunFolder(prunings[0].stages[0]).is_team_stage:
+        return [stage1, *_list_team_controls(stage1, prunings), *prunings]
     wanted = {("random", read_pruning(group).get("ratio"), _read_continuation(group)) for group in prunings}
     wanted |= {("noprune", 1, continuation) for _, _, continuation in wanted if continuation}
     names = {stage.name for group in prunings for stage in group.stages}
@@ -85,6 +98,13 @@ def add_random_controls(groups: Sequence[StageGroup]) -> list[StageGroup]:
         if name not in names and (pruning.get("algorithm"), pruning.get("ratio"), _read_continuation(group)) in wanted:
             controls.append(group)
     return [stage1, *controls, *prunings]
+
+
+def _list_team_controls(stage1: StageGroup, prunings: Sequence[StageGroup]) -> list[StageGroup]:
+    """Return the controls in the folders of a team's prunings. Of those that are alike, one is enough."""
+    stages = [stage for group in prunings for stage in stages_of(group.stages[0].parent) if is_control(stage)]
+    controls = [StageGroup([stage]) for stage in stages if StageGroup([stage]) not in prunings]
+    return list({describe_pruning(group, stage1): group for group in controls}.values())
 
 
 def _read_continuation(group: StageGroup) -> tuple[object, object] | None:
@@ -195,7 +215,7 @@ def choose_compared_stages(folders: Sequence[PathLike], names: Sequence[str] | N
 def _list_unnamed_prunings(first: StageGroup, stage_folders: set[Path]) -> list[StageGroup]:
     """Return the prunings that follow a stage 1; none if the user has named any stage of its run."""
     parents = {stage.resolve().parent for stage in first.stages}
-    if any(folder.parent in parents for folder in stage_folders):
+    if RunFolder(first.stages[0]).is_team_stage or any(RunFolder(one).parent.path in parents for one in stage_folders):
         return []
     run = first.stages[0].parent if len(parents) == 1 else first.stages[0].parent.parent
     return limit_prunings([group for group in list_prunings(run) if first.stages[0] not in group.stages])

@@ -104,7 +104,7 @@ def find_runs(root: PathLike) -> list[Row]:
 def _find_run_folders(folder: Path, depth: int) -> list[Path]:
     """Return the run folders in a folder, itself included, by name. Search at most ``depth`` levels below it."""
     if RunFolder(folder).has_metrics:  # a stage of a run
-        return [folder.parent]
+        return [RunFolder(folder).parent.path]
     subfolders = sorted(path for path in folder.iterdir() if path.is_dir() and not path.is_symlink())
     seeds_and_stages = list(filter(_is_seed_or_stage, subfolders))
     output_names = ["influence", "plots", "jobs"]  # what a run in this folder writes beside its stages
@@ -129,7 +129,8 @@ def _search_subfolders(subfolders: Sequence[Path], depth: int) -> list[Path]:
 
 def _is_seed_or_stage(folder: Path) -> bool:
     """Return whether a folder is named like a seed or a stage of a run."""
-    return RunFolder(folder).is_seed or re.match(r"stage\d", folder.name) is not None
+    is_of_team = any(stage.path.parent == folder for stage in RunFolder(folder).list_team_stages())
+    return RunFolder(folder).is_seed or is_of_team or re.match(r"stage\d", folder.name) is not None
 
 
 def rows_of(folder: Path, root: Path) -> list[Row]:
@@ -156,7 +157,7 @@ def read_row(label: str, folder: Path, stages: Sequence[RunFolder]) -> Row:
         config["kept"] = round(statistics.mean(read_settings(stage)[0]["kept"] or 1.0 for stage in stages), 3)
     earlier_costs = [stage.read_earlier_costs() for stage in stages if stage.is_finished]
     results = [result for stage in stages if (result := stage.read_result())]
-    if results and "asked_epochs" in (summary := read_json(next(s for s in stages if s.is_finished).summary_path)):
+    if results and "asked_epochs" in (summary := next(s for s in stages if s.is_finished).read_summary()):
         config["epochs"] = round(config["epochs"] * summary["epochs"] / summary["asked_epochs"], 2)  # the true length
     metric = vars(results[0].metric if results else Metric(""))
     values = [float(one.value) for one in results if one.value is not None and one.metric.name == metric["name"]]

@@ -100,10 +100,11 @@ def group_stages(folder: PathLike) -> dict[str, StageGroup]:
     runs = seeds_of(folder) or [Path(folder)]
     found: dict[str, list[Path]] = {}
     for stage in (stage for run in runs for stage in stages_of(run)):
-        found.setdefault(stage.name, []).append(stage)
+        found.setdefault(RunFolder(stage).stage_name, []).append(stage)
     for name in [name for name in found if "_auto" in name]:
         found[name] += [stage.path for stage in list_unpruned_seeds(Path(folder), name)]
-    return {name: StageGroup(found[name], len(runs) - len(found[name])) for name in sorted(found)}
+    names = sorted(found, key=lambda name: (not RunFolder(name).is_stage1, name))
+    return {name: StageGroup(found[name], len(runs) - len(found[name])) for name in names}
 
 
 def list_unpruned_seeds(folder: Path, stage_name: str) -> list[RunFolder]:

@@ -11,7 +11,7 @@ import torch
 from PIL import Image
 
 import decentralized as dl
-from decentralized.peers import disclosure
+from decentralized.peers import disclosure, owner_pruning
 from decentralized.peers.__main__ import main
 from decentralized.peers.exchange.pools import TeamRefusal
 from decentralized.peers.exchange.post import TURN
@@ -422,3 +422,26 @@ def test_check_lists_what_a_judge_sends(tmp_path, monkeypatch, capsys):
     said = capsys.readouterr().err
     assert all(item in said for item in (*disclosure.IN_CORRECTING, disclosure.JUDGE_SUMS, disclosure.RISK_OF_JUDGE))
     assert [disclosure.TWO_OWNERS in "".join(disclosure.describe_judge_sums(N)) for N in (2, 3)] == [True, False]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("scenes, frames, warning", [
+    (18, 5, "your 90 training images show 18 scenes, for 48 features: another owner can test whether a given scene"),
+    (90, 1, None),
+])  # fmt: skip
+def test_the_privacy_warning_counts_scenes_before_the_sums_leave(tmp_path, monkeypatch, scenes, frames, warning):
+    for k in range(3):
+        folder = write_owner(tmp_path / f"images{k}", k, lambda scene: 0, is_checked=True, scenes=scenes)
+        for path in list(folder.glob("train/*/*")):
+            for frame in range(1, frames):
+                pixels = np.random.default_rng([k, frame, int(path.stem.split("_")[1])]).integers(0, 255, (8, 8, 3))
+                Image.fromarray(pixels.astype("uint8")).save(path.with_stem(f"{path.stem[:-1]}{frame}"))
+    team = train_owners(tmp_path, [None] * 3, checked=(0, 1, 2))
+    events = []
+    add_ridge_sums = owner_pruning.add_ridge_sums
+    monkeypatch.setattr(owner_pruning, "say", events.append)
+    monkeypatch.setattr(owner_pruning, "add_ridge_sums", lambda *parts: events.append("sent") or add_ridge_sums(*parts))
+    team.finish(ask(**RELABEL))
+    warnings = [place for place, line in enumerate(events) if "given scene" in line]
+    assert len(warnings) == (3 if warning else 0)
+    assert all(warning in events[place] and events[place + 1] == "sent" for place in warnings)

@@ -24,7 +24,7 @@ from decentralized.peers.exchange.post import TURN
 from decentralized.peers.learning.own_rounds import count_rounds
 from decentralized.peers.owner_pruning import prune_together, publish_pruning
 from decentralized.peers.pruning.pruning_request import Pruning
-from decentralized.peers.pruning.validation_folds import Judges, deal_own_samples
+from decentralized.peers.pruning.validation_folds import Validation, deal_own_samples
 from decentralized.pruning.rules import triage
 from decentralized.pruning.rules.stored_harm import examine_run
 from decentralized.training.prediction.trained_model import open_model
@@ -230,8 +230,8 @@ def test_a_begun_pruning_comes_first_and_a_cleaned_run_has_none(team):
 def test_scores_and_harm_equal_a_simulations_on_the_same_shards_and_folds(pruned, monkeypatch):
     run = simulate(pruned)
     assert_same_scores(pruned.evidence.scores_m, run, "if")
-    judges = Judges([31] * 3, is_checked=True)
-    folds_v = np.concatenate([deal_own_samples(judges, k, run.job.config.seed, Rules(FORMAT)) for k in range(3)])
+    validation = Validation([31] * 3, is_checked=True)
+    folds_v = np.concatenate([deal_own_samples(validation, k, run.job.config.seed, Rules(FORMAT)) for k in range(3)])
     monkeypatch.setattr(harm.Team, "deal_folds", lambda _, v: harm.Folds(10, v, torch.from_numpy(folds_v)))
     config = SimpleNamespace(**vars(run.job.config), target="nodes")
     result = examine_run(SimpleNamespace(job=run.job, run=run, config=config))

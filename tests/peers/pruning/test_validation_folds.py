@@ -6,7 +6,7 @@ import re
 import numpy as np
 import pytest
 
-from decentralized.peers.pruning.validation_folds import Judges, deal_own_samples, deal_samples, describe_shortage
+from decentralized.peers.pruning.validation_folds import Validation, deal_own_samples, deal_samples, describe_shortage
 from decentralized.utils.stored.formats import Rules
 
 
@@ -14,26 +14,26 @@ from decentralized.utils.stored.formats import Rules
     "sizes, folds", [((60, 60, 60), 10), ((25, 900), 5), ((24, 900), 0), ((35, 0, 35), 7), ((500, 0, 0), 0)]
 )
 def test_there_are_as_many_folds_as_the_samples_allow(sizes, folds):
-    assert Judges(sizes, is_checked=True).folds == folds
+    assert Validation(sizes, is_checked=True).folds == folds
 
 
 def test_each_fold_hides_five_samples_or_the_advice_says_what_is_missing():
     for sizes in itertools.product((0, 3, 12, 13, 26, 70), repeat=3):
-        judges = Judges(sizes, is_checked=True)
-        if judges.folds:
-            for others in itertools.combinations(deal_samples(sizes, judges.folds), 2):
-                assert np.bincount(np.concatenate(others), minlength=judges.folds).min() >= 5
+        validation = Validation(sizes, is_checked=True)
+        if validation.folds:
+            for others in itertools.combinations(deal_samples(sizes, validation.folds), 2):
+                assert np.bincount(np.concatenate(others), minlength=validation.folds).min() >= 5
         else:
-            missing = dict(re.findall(r"([ABC]) (\d+)", describe_shortage(judges, "ABC")))
+            missing = dict(re.findall(r"([ABC]) (\d+)", describe_shortage(validation, "ABC")))
             enough = [size + int(missing.get(name, 0)) for name, size in zip("ABC", sizes, strict=True)]
-            assert Judges(enough, is_checked=True).folds
+            assert Validation(enough, is_checked=True).folds
 
 
 def test_an_owner_permutes_its_rows_from_format_13_and_its_folds_keep_their_sizes():
-    judges = Judges((60, 45, 60), is_checked=True)
-    in_turn = deal_samples(judges.sizes_N, 10)
+    validation = Validation((60, 45, 60), is_checked=True)
+    in_turn = deal_samples(validation.sizes_N, 10)
     for owner in range(3):
-        folds = deal_own_samples(judges, owner, 0, Rules(13))
+        folds = deal_own_samples(validation, owner, 0, Rules(13))
         assert (folds != in_turn[owner]).mean() > 0.7 and sorted(folds) == sorted(in_turn[owner])
-        assert (folds == deal_own_samples(judges, owner, 0, Rules(13))).all()
-        assert (deal_own_samples(judges, owner, 0, Rules(12)) == in_turn[owner]).all()
+        assert (folds == deal_own_samples(validation, owner, 0, Rules(13))).all()
+        assert (deal_own_samples(validation, owner, 0, Rules(12)) == in_turn[owner]).all()
