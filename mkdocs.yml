@@ -87,6 +87,9 @@ nav:
       - docs/details/files.md
       - docs/details/reading.md
       - docs/details/methods.md
+      - docs/details/pruning.md
+      - docs/details/labels.md
+      - docs/details/flower.md
       - ledger/contracts/README.md
   - Examples:
       - Air quality: examples/air/README.md

@@ -23,7 +23,7 @@ from decentralized.utils.random import derive_seed
 from decentralized.utils.registry import DATASETS
 
 CHECKED = 500  # the last training images validate, with their true labels
-VAL_FRACTION = 0.01  # of README's command
+VAL_FRACTION = 0.01  # of the manual's command
 
 
 def register_images(folder: str, name: str, trained: range, tested: range, checked: int = CHECKED) -> np.ndarray:
@@ -70,7 +70,7 @@ def read_archive(path: Path, options: ReadOptions) -> Arrays:
 
 
 def read_worst_labels(path: Path, options: ReadOptions) -> Arrays:
-    """Return CIFAR-10N. The validation images are those of README's command, and keep their true labels."""
+    """Return CIFAR-10N. The validation images are those of the manual's command, and keep their true labels."""
     arrays = read_archive(path, options)
     _, val_ids = split_validation(arrays.targets_n, VAL_FRACTION, derive_seed(0, "split"))
     is_checked = torch.isin(torch.arange(len(arrays.targets_n)), val_ids)

@@ -246,7 +246,7 @@ def make_report(folder: Path) -> Report:
     facts = [line.split(None, 1) for key in ("team", "agreed") for line in agreed.get(key, list[str])]
     leaving = [Text(make_sentence(line.strip(" :"))) for line in agreed.get("leaving", list[str])]
     sections = [
-        Section("Pruning", list_pruning_parts(run)),
+        Section("Pruning", list_pruning_parts(run), is_leading=True),
         Section("Which model to use", tabulate_own_models(comparison)),
         Section("Training", draw_curves(run, own)),
         Section("Scores", tabulate_scores(run) if has_scores else []),

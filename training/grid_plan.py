@@ -120,7 +120,7 @@ def plan_cells(
     if not waiting:
         return list(cells)
     needs = [of_setting[str(cell.settings)] for cell in waiting]
-    processes = 1 if is_in_process else count_processes(needs)
+    processes = 1 if is_in_process or first.threads else count_processes(needs)  # --threads limits the whole command
     if first.cluster:
         processes = min(len(needs), int(first.cluster.removeprefix("local:")))
     shares_left = [1 - finished[cell.name] / trainings for cell in waiting]

@@ -29,7 +29,12 @@ from decentralized.training.core.prepared_job import Job
 from decentralized.training.measuring import best_round, evaluation_plan, run_length
 from decentralized.training.measuring.final_result import save_result
 from decentralized.training.measuring.observers import Observer, observers_of
-from decentralized.training.measuring.round_losses import LateLosses, WorkerFailed, advise_after_failure
+from decentralized.training.measuring.round_losses import (
+    LateLosses,
+    WorkerFailed,
+    advise_after_failure,
+    record_divergence,
+)
 from decentralized.training.measuring.run_end import FinalModels, Totals
 from decentralized.training.participants import Participants, find_participants
 from decentralized.training.protocols import Round
@@ -136,7 +141,8 @@ class Trainer:
         is_alone_on_gpu = self.fleet.device.type == "cuda" and type(self.participants) is Participants
         with HeldSignals(lambda: self._may_end_round(begun, first)) as signals:
             with self._writes.use_thread() if is_alone_on_gpu else contextlib.nullcontext():
-                self._train_rounds(signals)
+                with record_divergence(RunFolder(self.run_dir)) if self.lead else contextlib.nullcontext():
+                    self._train_rounds(signals)
 
     def _train_rounds(self, signals: HeldSignals) -> None:
         """All remaining rounds, or those until a signal arrives that is held back."""

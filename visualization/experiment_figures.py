@@ -37,8 +37,10 @@ def draw_experiment(
     rows = [(setting, selection) for setting in settings for selection in setting.list_selections()]
     panels = []
     for setting, selection in rows[:MOST_PANELS]:
-        groups = {name: StageGroup(entry.stages) for name, entry in setting.select_entries(selection).items()}
-        curves = [Curve(labels[name], group.read_curves(), looks[name]) for name, group in groups.items()]
+        entries = setting.select_entries(selection)
+        groups = {name: StageGroup(entry.stages) for name, entry in entries.items()}
+        methods = {name: entry.method for name, entry in entries.items()} | {ALL: None, EQUAL_STEPS: "noprune"}
+        curves = [Curve(labels[name], groups[name].read_curves(), looks[name], methods[name]) for name in groups]
         loss = read_shown(setting.entries[ALL].stages[0]).loss
         best_kind = choose_loss_kind([lines for curve in curves for lines in curve.seeds])
         test_losses = [load_final(group.stages, loss).mean for group in groups.values()] if best_kind != "test" else []

@@ -78,9 +78,9 @@ def make_report(folder: Path) -> Report:
         head, *rows = experiment_table.tabulate_settings(settings)
         parts: list[Any] = [Table(capitalize(experiment_table.describe_table(settings)), head, rows)]
         notes = experiment_table.list_table_notes(settings, experiment)
-        parts += [Text(f"{capitalize(note)}.", "note") for note in notes]
+        details: list[Any] = [Text(f"{capitalize(note)}.", "note") for note in notes]
         for caption, counts in experiment_table.tabulate_counts(settings).items():
-            parts.append(Table(capitalize(caption), counts[0], counts[1:]))
+            details.append(Table(capitalize(caption), counts[0], counts[1:]))
         if (picture := locate_beside(path, "accuracy.png")).is_file():
             parts.append(Picture(picture, "The test result against the kept share in each setting"))
         if (picture := locate_beside(path, "loss.png")).is_file():
@@ -89,6 +89,7 @@ def make_report(folder: Path) -> Report:
         commands = [(f"python -m visualization.plot_utils {run}", "draws the plots of one of its runs")]
         if experiment["command"]:  # one from Python has none
             commands.insert(0, (experiment["command"], "repeats this experiment"))
-        sections.append(Section(f"Earlier: {path.stem}" if sections else "Overview", [*parts, Commands(commands)]))
+        title = f"Earlier: {path.stem}" if sections else "Overview"
+        sections.append(Section(title, [*parts, *details, Commands(commands)], is_leading=True))
     summary = [Text(f"{RunFolder(folder).locate_score_table().name} has the scores and the kept samples of every run.")]
     return Report(folder.resolve().name, summary, sections, {path.stem: read_json(path) for path in paths})

@@ -8,6 +8,12 @@ the test loss of the averaged model, because the validation samples have chosen 
 
 from __future__ import annotations
 
+if __name__ == "__main__" and not __package__:  # as a script, Python looks for modules only in this folder
+    import os
+    import sys
+
+    sys.path[0] = os.path.dirname(os.path.dirname(os.path.realpath(__file__)))
+
 import textwrap
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -20,6 +26,7 @@ from matplotlib.figure import Figure
 
 from decentralized.former_names import forward_names
 from decentralized.utils.errors import UsageError
+from decentralized.utils.registry import RANDOM_SCORES
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.pruning_sentences import is_unchanged, name_change
 from decentralized.utils.stored.stage_folders import is_stage
@@ -28,7 +35,7 @@ from decentralized.visualization.drawing.curve_ends import magnify_ends
 from decentralized.visualization.drawing.measures import Measure
 from decentralized.visualization.drawing.method_looks import Look
 from decentralized.visualization.drawing.panel_grid import add_panels, finish_panels, share_scales
-from decentralized.visualization.drawing.stage_axis import explain_stage2, stretch_stage2
+from decentralized.visualization.drawing.stage_axis import explain_stage2
 from decentralized.visualization.drawing.style import Lines, styled
 from decentralized.visualization.plots import several_runs
 from decentralized.visualization.reading import compared_stages
@@ -40,8 +47,11 @@ if TYPE_CHECKING:
 
 LOSS_KINDS = ("test", "validation", "workers", "training")  # the values of --curves
 SIZE = (4.25, 3.0)  # inches of a panel with its legend, on a screen
+ROW = 2.0  # inches of each further row
 LONGEST_LINE = 24  # letters along the height of the panel
 LETTERS_A_PANEL = 68  # of a legend along its width
+CONTROLS, CONTROL_WIDTH = ("random", RANDOM_SCORES, "noprune"), 0.55  # their lines are thinner than the methods'
+CLEAR_RISE = 1.3  # of the last training loss over the lowest one
 TEST_LOSS = "consensus_test_loss"
 
 
@@ -65,7 +75,8 @@ def draw_both_losses(groups: dict[str, StageGroup], notes: Sequence[str] = ()) -
     title = f"Loss before and after {change}" if len(groups) > 1 else "Loss over the epochs"
     subject = name_data_and_network([group.stages[0] for group in groups.values()])
     figure.suptitle(f"{title}: {style.plain(subject, 70)}" if subject else title)
-    figure.set_size_inches(10, 4.2 + 0.07 * len(groups))
+    rows = len(figure.axes) // 2
+    figure.set_size_inches(10, 1.4 + 2.8 * rows + 0.07 * len(groups) / rows)
     return figure
 
 
@@ -82,17 +93,22 @@ def draw_losses(
     evaluations = {name: group.read_curves() for name, group in groups.items()}
     best_kind = choose_loss_kind([lines for seeds in evaluations.values() for lines in seeds])
     kinds = kinds or [best_kind]
-    curves = []
-    looks = several_runs.style_groups(list(groups.values()), is_one_run)
-    for (name, group), look in zip(groups.items(), looks, strict=True):
-        seeds = evaluations[name]
+    shares = compared_stages.name_shares(list(groups.values())) if is_one_run else [""] * len(groups)
+    labels = []
+    for (name, group), share in zip(groups.items(), shares, strict=True):
         remarks = [group.describe_progress()]
-        if _has_other_ends(seeds):
+        if _has_other_ends(evaluations[name]):
             remarks.append("until the first seed ends")
+        name = name.replace(f", {share}", "") if share else name  # which the title of its panel says
         if best_kind != "test" and np.isfinite(final := several_runs.load_final(group.averaged, loss).mean):
             name += f", final test loss {final:.3g}"
-        label = add_progress(style.wrap_name(name, several_runs.LONGEST_ENTRY), "; ".join(filter(None, remarks)))
-        curves.append(Curve(label, seeds, look, compared_stages.read_pruning(group).get("algorithm")))
+        labels.append(add_progress(style.wrap_name(name, several_runs.LONGEST_ENTRY), "; ".join(filter(None, remarks))))
+    entries = dict(zip(labels, groups.values(), strict=True))  # of the legend
+    looks = dict(zip(entries, several_runs.style_groups(list(entries.values()), is_one_run), strict=True))
+    curves = [
+        Curve(label, evaluations[name], looks[label], compared_stages.read_pruning(group).get("algorithm"), share)
+        for (name, group), label, share in zip(groups.items(), labels, shares, strict=True)
+    ]
     if set(kinds) - {"training", "test"} and any(map(several_runs.was_pruned, stages)):
         notes = ["validation samples were used for pruning", *notes]
     return draw_loss_curves(curves, loss, kinds, notes)
@@ -100,19 +116,20 @@ def draw_losses(
 
 @styled
 def draw_loss_curves(curves: Sequence[Curve], loss: Measure, kinds: Sequence[str], notes: Sequence[str] = ()) -> Figure:
-    """Draw a panel for each of these LOSS_KINDS. ``notes`` are lines above the legend."""
-    figure = Figure(figsize=(SIZE[0] * len(kinds), SIZE[1]))
-    panels = figure.subplots(1, len(kinds), squeeze=False)[0]
-    models = [_draw_panel(axes, curves, loss, kind) for axes, kind in zip(panels, kinds, strict=True)]
-    _scale_panels(figure, [loss] * len(kinds), kinds)
-    heading = _describe_seeds(curves)
-    if len(kinds) == 1:
-        heading = f"{models[0]}: {heading}"
-    else:
-        for axes, model in zip(panels, models, strict=True):
-            axes.set_title(model.capitalize())
-    title = "\n".join([heading, *notes, *explain_stage2(figure.axes)])
-    handles, labels = panels[0].get_legend_handles_labels()
+    """Draw a column for each of these LOSS_KINDS, and a row for each share. ``notes`` are lines above the legend."""
+    shares = list(dict.fromkeys(curve.share for curve in curves if curve.share)) or [""]
+    figure = Figure(figsize=(SIZE[0] * len(kinds), SIZE[1] + ROW * (len(shares) - 1)))
+    for share, row in zip(shares, figure.subplots(len(shares), len(kinds), squeeze=False), strict=True):
+        shown = [curve for curve in curves if curve.share in ("", share)]
+        for axes, kind in zip(row, kinds, strict=True):
+            model = _draw_panel(axes, shown, loss, kind)
+            axes.set_title(": ".join(filter(None, [share, model if len(kinds) > 1 else ""])).capitalize())
+    _scale_panels(figure, [loss] * len(figure.axes), list(kinds) * len(shares))
+    heading = _describe_seeds(curves) if len(kinds) > 1 else f"{model}: {_describe_seeds(curves)}"
+    rise = _explain_rise(curves) if "training" in kinds else []
+    title = "\n".join([heading, *notes, *explain_stage2(figure.axes), *rise])
+    lines = {line.get_label(): line for axes in figure.axes for line in axes.get_legend_handles_labels()[0]}
+    handles, labels = list(lines.values()), list(map(str, lines))
     longest = max((len(line) for label in labels for line in label.splitlines()), default=0)
     columns = max(1, LETTERS_A_PANEL * len(kinds) // (longest + 8))
     figure.legend(handles, labels, loc="outside lower center", ncols=columns, title=title, title_fontsize=9)
@@ -145,30 +162,29 @@ def _draw_panel(axes: Axes, curves: Sequence[Curve], loss: Measure, kind: str, l
 
 
 def _scale_panels(figure: Figure, losses: Sequence[Measure], kinds: Sequence[str]) -> None:
-    """Give the panels of one loss the same scale. Stretch a short stage 2, or magnify the ends of the test losses."""
+    """Give the panels of one loss the same scale, and magnify the ends of the test losses."""
     for axes in share_scales(figure.axes, [loss.units for loss in losses]).values():
         style.loss_scale(axes)
     for axes, kind in zip(figure.axes, kinds, strict=True):
-        stretch_stage2(axes)
         if kind == "test":
             magnify_ends(axes)
 
 
 def _draw_curve(axes: Axes, curve: Curve, key: str, linewidth: float) -> None:
-    """Draw the mean and the standard deviation over the seeds, at the epochs that all of them have logged."""
+    """Draw the mean and the standard deviation over the seeds, as far as all of them have come."""
     import seaborn  # takes a second, which other figures need not wait for
 
-    seeds = [dict(zip(*style.series(lines, "epoch", key), strict=True)) for lines in curve.seeds]
-    epochs = sorted(set.intersection(*map(set, seeds)))
-    look = {"label": curve.label, "linewidth": linewidth, "markersize": 4, **curve.look}
-    if not epochs:
+    epochs_T, losses_ST = style.align_series([style.series(lines, "epoch", key) for lines in curve.seeds])
+    width = linewidth * (CONTROL_WIDTH if curve.algorithm in CONTROLS else 1)
+    look = {"label": curve.label, "linewidth": width, "markersize": 4, **curve.look}
+    if not len(epochs_T):
         axes.plot([], [], **look)  # for the legend
         return
-    if len(epochs) <= 3:
+    if len(epochs_T) <= 3:
         look = {"marker": "o"} | look | {"markevery": None}
     seaborn.lineplot(
-        x=epochs * len(seeds), y=[losses[epoch] for losses in seeds for epoch in epochs], ax=axes, legend=False,
-        errorbar="sd" if len(seeds) > 1 else None, err_kws={"alpha": 0.12, "linewidth": 0},
+        x=np.tile(epochs_T, len(losses_ST)), y=losses_ST.ravel(), ax=axes, legend=False,
+        errorbar="sd" if len(losses_ST) > 1 else None, err_kws={"alpha": 0.12, "linewidth": 0},
         markeredgecolor=look["color"], **look,
     )  # fmt: skip
 
@@ -182,7 +198,7 @@ def draw_setting_panels(panels: Sequence[Panel], width: float, notes: Sequence[s
     for axes, panel in zip(figure.axes, panels, strict=True):
         for curve, test_loss in zip(panel.curves, panel.test_losses, strict=False):
             axes.scatter(curve.seeds[0][-1]["epoch"], test_loss, marker="x", s=16, color=curve.look["color"], zorder=4)
-        models.append(_draw_panel(axes, panel.curves, panel.loss, panel.kind, linewidth=1.1))
+        models.append(_draw_panel(axes, panel.curves, panel.loss, panel.kind, linewidth=1.5))
         style.round_ticks(axes, most=4)
     _scale_panels(figure, [panel.loss for panel in panels], [panel.kind for panel in panels])
     heading = _describe_seeds([curve for panel in panels for curve in panel.curves])
@@ -218,6 +234,7 @@ class Curve:
     seeds: Sequence[Lines]
     look: Look
     algorithm: str | None = None  # of a stage 2
+    share: str = ""  # the title of its row; without one, it is in all rows
 
 
 @dataclass(frozen=True)
@@ -234,6 +251,17 @@ class Panel:
 def choose_loss_kind(runs: Sequence[Lines]) -> str:
     """Return "test" if all these runs have recorded their test loss, and "validation" otherwise."""
     return "test" if all(any(TEST_LOSS in line for line in lines) for lines in runs) else "validation"
+
+
+def _explain_rise(curves: Sequence[Curve]) -> list[str]:
+    """Return a note if a training loss ends clearly above its lowest value, while the workers come closer."""
+    for lines in (lines for curve in curves for lines in curve.seeds):
+        rounds_T, losses_T = style.series(lines, "round", "train_loss")
+        distances = dict(zip(*style.series(lines, "round", "consensus_distance"), strict=True))
+        if len(losses_T) and losses_T[-1] > CLEAR_RISE * losses_T.min():
+            if distances.get(rounds_T[-1], np.inf) < distances.get(rounds_T[losses_T.argmin()], 0) / 2:
+                return ["the training loss rises as the workers agree, since each then fits its own shard less"]
+    return []
 
 
 def _describe_seeds(curves: Sequence[Curve]) -> str:

@@ -1,8 +1,8 @@
-"""Run README's experiment through main_pruned.py: SqueezeNet on CIFAR-10, pruned by IF, DICE, Delete and kfac.
+"""Run the manual's experiment through main_pruned.py: SqueezeNet on CIFAR-10, pruned by IF, DICE, Delete and kfac.
 
     python -m benchmarks.pruning.cifar_experiment --images FOLDER    the same command continues
 
-benchmarks/pack_cifar.py fills FOLDER. The setting ring-pairs is then README's command. The judge needs
+benchmarks/pack_cifar.py fills FOLDER. The setting ring-pairs is then the manual's command. The judge needs
 pip install ".[pretrained]". A folder of image files works too, with other images and without the judge.
 
 Settings can run side by side. Further flags are those of main_pruned.py. Intervals are over the test images.

@@ -28,7 +28,7 @@ from decentralized.benchmarks.stored_results import load_result
 from decentralized.benchmarks.tables import Table
 from decentralized.pruning.choosing.kept_samples import select_kept_samples
 from decentralized.pruning.jobs.prune import run_stage2
-from decentralized.training.labels.label_check import find_learned_margins
+from decentralized.training.labels.label_check import find_margins
 from decentralized.training.labels.record_store import load_record
 from decentralized.training.scoring.stage1 import Stage1, open_stage1
 from decentralized.utils.config.parser import parse
@@ -176,7 +176,7 @@ def measure_choice(open_run: Callable[[], Stage1], choice: Choice) -> float:
         former = dataclasses.replace(stage1, job=dataclasses.replace(stage1.job, execution=execution))
         return retrain(stage1, select_kept_samples(former, "if", choice.share))
     if choice.method == MARGIN:
-        margins_n = torch.from_numpy(find_learned_margins(load_record(stage1, is_pruning=True)))
+        margins_n = torch.from_numpy(find_margins(load_record(stage1, is_pruning=True))[0])
         return retrain(stage1, select_kept_samples(stage1, "el2n", choice.share, scores_n=1 - margins_n))
     config = dataclasses.replace(
         stage1.config,

@@ -29,7 +29,7 @@ from decentralized.pruning.rules.kept_counts import count_kept
 from decentralized.pruning.rules.stored_harm import describe_few_steps
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.labels.checked_run import CheckedRun
-from decentralized.training.labels.label_check import find_learned_margins, judge_labels, list_samples, make_check
+from decentralized.training.labels.label_check import find_margins, judge_labels, list_samples, make_check
 from decentralized.training.labels.label_listing import describe_removal, list_caveats
 from decentralized.training.labels.label_noise import OtherOwners
 from decentralized.training.labels.refit.picked_checks import has_picked_checks
@@ -120,8 +120,8 @@ def select_own_samples(
     demand = Demand(share or 1.0, influence.team_size, task.num_outputs)
     if share and is_large(demand, job.execution.rules) and sizes_m is not None and not record.failure:
         rule = INFLUENTIAL
-        margins_m = find_learned_margins(dataclasses.replace(record, run=run))[ids_m]
-        places_m = triage.place_influential(evidence, Learning(sizes_m, margins_m), demand)
+        final_n, early_n = find_margins(dataclasses.replace(record, run=run))
+        places_m = triage.place_influential(evidence, Learning(sizes_m, final_n[ids_m], early_n[ids_m]), demand)
     else:
         rule = COVER
         places_m = triage.place_samples(evidence, embed_own_samples(job, stage1.fleet.rows_RD))

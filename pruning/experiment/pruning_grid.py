@@ -109,7 +109,19 @@ def run_plan(plan: Plan, command: str, is_in_process: bool = False) -> tuple[Pat
             "failed": [cell.name for cell in cells if cell.name not in results],
         }
         table = publish_experiment(folder, record, config.plots)
+        if config.plots and len(cells) == 1:
+            update_run_report(RunFolder(folder.parent))
         return choose_record_path(folder, plan.name), [table, f"scores: {join_all_scores(folder)}"]
+
+
+def update_run_report(run: RunFolder) -> None:
+    """Add the prunings to the report of the one run that an experiment has pruned, if it has a report."""
+    from decentralized.visualization.plots.figures import plot_folder  # these load matplotlib
+    from decentralized.visualization.report import write_report
+
+    if run.report_path.is_file() and run.stage1.is_finished:
+        plot_folder(run, written=[run.last_comparison_path])
+        write_report(run)
 
 
 def drop_methods(cell: grid.Cell) -> grid.Cell:

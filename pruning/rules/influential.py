@@ -41,7 +41,8 @@ class Learning(NamedTuple):
     """Hold what stage 1 has made of some samples."""
 
     sizes_m: np.ndarray  # of their influence
-    margins_m: np.ndarray  # at most zero where it has not learned them
+    margins_m: np.ndarray  # final ones; at most zero where it has not learned them
+    early_margins_m: np.ndarray  # the same without what a long training has memorized
 
 
 def is_large(demand: Demand, rules: Rules) -> bool:
@@ -59,6 +60,11 @@ def choose_skipped_share(demand: Demand, noise: float) -> float:
     """Return which share of the unlearned samples is skipped. ``noise``: the estimated share of wrong labels."""
     factor = np.interp(demand.kept_of_class, list(CUT_FACTORS), list(CUT_FACTORS.values()))
     return float(min(1, max(factor * (1 - demand.share), noise / NOISY)))
+
+
+def choose_margins(final_k: np.ndarray, early_k: np.ndarray, noise: float) -> np.ndarray:
+    """Return the margins [k] that decide. What is learned late is hard in clean data, and wrong in noisy data."""
+    return final_k + min(1, noise / NOISY) * (early_k - final_k)
 
 
 def find_skipped(margins_k: np.ndarray, is_spared_k: np.ndarray, skipped_share: float) -> np.ndarray:

@@ -29,6 +29,7 @@ from decentralized.pruning.rules.cover import BLOCK, REACH, measure_distances, o
 from decentralized.pruning.rules.influential import (
     Demand,
     Learning,
+    choose_margins,
     choose_skipped_share,
     find_skipped,
     is_large,
@@ -36,7 +37,7 @@ from decentralized.pruning.rules.influential import (
 )
 from decentralized.pruning.rules.request import Request
 from decentralized.pruning.rules.stored_harm import find_tested, has_sign, list_weighted_samples, load_harm, load_sizes
-from decentralized.training.labels.label_check import find_learned_margins
+from decentralized.training.labels.label_check import find_margins
 from decentralized.training.labels.pruning_doubts import load_choice
 from decentralized.training.labels.record_store import load_record, store_harm
 from decentralized.training.labels.sample_record import SampleRecord
@@ -99,8 +100,8 @@ def keep_by_triage(request: Request) -> Tensor:
     evidence = gather_evidence(stage1, scored, method, scores_n)
     ids_m = list_weighted_samples(scored).numpy()
     sizes_m = load_sizes(scored, method) if has_folds(method) else None
-    margins_n = stage1.job.once("learned margins", lambda: find_learned_margins(load_record(stage1, is_pruning=True)))
-    learning = Learning(np.abs(evidence.scores_m) if sizes_m is None else sizes_m, margins_n[ids_m])
+    final_n, early_n = stage1.job.once("both margins", lambda: find_margins(load_record(stage1, is_pruning=True)))
+    learning = Learning(np.abs(evidence.scores_m) if sizes_m is None else sizes_m, final_n[ids_m], early_n[ids_m])
     is_global = stage1.config.prune_scope == "global"
     places_m = place_influential(evidence, learning, describe_demand(stage1, request.share), is_global)
     return request.keep_highest(-spread_places(scored, places_m))
@@ -131,12 +132,13 @@ def place_influential(evidence: Evidence, learning: Learning, demand: Demand, is
     groups_m = np.zeros_like(evidence.workers_m) if is_global else evidence.workers_m
     for group in np.unique(groups_m[evidence.is_sound_m]):
         own = np.flatnonzero(evidence.is_sound_m & (groups_m == group))
-        skipped_share = choose_skipped_share(demand, noise=evidence.doubt_m[groups_m == group].mean())
-        is_skipped_k = find_skipped(learning.margins_m[own], evidence.is_helpful_m[own], skipped_share)
+        noise = evidence.doubt_m[groups_m == group].mean()
+        margins_k = choose_margins(learning.margins_m[own], learning.early_margins_m[own], noise)
+        is_skipped_k = find_skipped(margins_k, evidence.is_helpful_m[own], choose_skipped_share(demand, noise))
         for label in np.unique(evidence.labels_m[own]):
             is_of_class_k = evidence.labels_m[own] == label
             rows_b = own[is_of_class_k]
-            order_b = order_class(learning.sizes_m[rows_b], learning.margins_m[rows_b], is_skipped_k[is_of_class_k])
+            order_b = order_class(learning.sizes_m[rows_b], margins_k[is_of_class_k], is_skipped_k[is_of_class_k])
             places_m[rows_b[order_b]] = (np.arange(len(rows_b)) + choose_offset(label, group)) / len(rows_b)
     return reserve_places(evidence, places_m)
 

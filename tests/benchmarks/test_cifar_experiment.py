@@ -1,4 +1,4 @@
-"""README's benchmark, on tiny images."""
+"""The benchmark of the manual's experiment, on tiny images."""
 
 import re
 from types import SimpleNamespace
@@ -103,7 +103,8 @@ def test_the_first_setting_gives_the_table_of_readmes_command(packed, monkeypatc
     assert rows["stage 1"][2:4] == ["400", "80"] and rows["true labels"][2:4] == ["400", "0"]
     assert {"corrected by the judge", "the judge itself"} <= set(rows)
 
-    [command] = re.findall(r"main_pruned.py (--dataset_name cifar10 .*)", (ROOT / "README.md").read_text())
+    manual = (ROOT / "docs/manual/experiment.md").read_text()
+    [command] = re.findall(r"main_pruned.py (--dataset_name cifar10 .*)", manual)
     places = "--dataset_path", packed / "cifar10", "--run_name", "own"
     assert main_pruned.main([*command.split(), *smaller, *places]) == 0
     for file in "table.csv", "scores.csv":

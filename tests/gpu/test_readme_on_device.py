@@ -1,4 +1,4 @@
-"""README's command for a GPU, shrunk, on the simulated device."""
+"""The manual's command for a GPU, shrunk, on the simulated device."""
 
 import re
 
@@ -12,7 +12,7 @@ from tests.own_process import in_own_process
 
 
 def run_command(folder, smaller):
-    [command] = re.findall(r"main_pruned.py (.*--device cuda.*)", (ROOT / "README.md").read_text())
+    [command] = re.findall(r"main_pruned.py (.*--device cuda.*)", (ROOT / "docs/manual/experiment.md").read_text())
     words = f"{command} --dataset_name digits --no-download {smaller} --no-plots --run_name run".split()
     with stand_in() as log:
         assert main_pruned.main([*words, "--results_dir", folder]) == 0

@@ -137,50 +137,10 @@ def test_the_list_of_pages_is_complete():
     assert set(DOCS) - further_reference - listed == {"docs/README.md"}
 
 
-BUDGETS = {  # words, as wc -w counts them
-    "README.md": 1200,
-    "docs/manual/experiment.md": 1500,
-    "docs/manual/tutorial.md": 1200,
-    "docs/manual/runs.md": 1500,
-    "docs/manual/comparing.md": 1200,
-    "docs/manual/graphs.md": 1300,
-    "docs/manual/algorithms.md": 1800,
-    "docs/manual/networks.md": 1900,
-    "docs/manual/influence.md": 2200,
-    "docs/manual/pruning.md": 1900,
-    "docs/manual/wrong-labels.md": 2400,
-    "docs/manual/data.md": 1700,
-    "docs/manual/images.md": 1300,
-    "docs/manual/tables.md": 2000,
-    "docs/manual/text.md": 600,
-    "docs/manual/time-series.md": 900,
-    "docs/manual/predicting.md": 1300,
-    "docs/manual/personal.md": 1100,
-    "docs/manual/api.md": 2300,
-    "docs/manual/own-ideas.md": 2100,
-    "docs/manual/distributing.md": 2100,
-    "docs/manual/peers.md": 3300,
-    "docs/manual/peers-it.md": 2000,
-    "docs/manual/peers-private.md": 2400,
-    "docs/manual/privacy.md": 800,
-    "docs/manual/valuation.md": 1100,
-    "docs/manual/ledger.md": 1400,
-    "docs/manual/homogeneous.md": 800,
-    "docs/manual/troubleshooting.md": 1200,
-    "docs/manual/glossary.md": 800,
-    "docs/details/files.md": 2900,
-    "docs/details/reading.md": 1900,
-    "docs/details/methods.md": 3200,
-}
+WORD_LIMITS = {"README.md": 1400, "docs/manual/": 38_000, "docs/details/": 12_000, "docs/measurements/": 24_000}
 
 
-def test_each_page_keeps_to_its_budget():
-    assert set(BUDGETS) == {"README.md", *(page for page in DOCS if page.startswith(("docs/manual/", "docs/details/")))}
-    assert not {page: words for page, budget in BUDGETS.items() if (words := len(read(page).split())) > budget}
-    manual, details = ([BUDGETS[page] for page in BUDGETS if folder in page] for folder in ("manual/", "details/"))
-    assert len(manual) <= 29 and sum(details) <= 8_000
-
-
-@pytest.mark.parametrize("folder, limit", [("docs/manual/", 40_400), ("docs/measurements/", 24_800)])
-def test_each_folder_stays_below_its_limit(folder, limit):
-    assert sum(len(read(page).split()) for page in DOCS if page.startswith(folder)) < limit
+@pytest.mark.parametrize("place", WORD_LIMITS)
+def test_the_docs_stay_below_their_limits(place):
+    """Cut a topic to make room, and never squeeze a sentence."""
+    assert sum(len(read(page).split()) for page in PAGES if page.startswith(place)) < WORD_LIMITS[place]

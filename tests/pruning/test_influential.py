@@ -21,7 +21,7 @@ FLAGS = ("--pruning_algorithm", "if", "--train_ratio", "0.5", "--no-control", "-
 
 
 def keep_half(margins=LEARNED, sizes=SIZES, is_global=False, **changes):
-    places = place_influential(CLEAN._replace(**changes), Learning(sizes, margins), HALF, is_global)
+    places = place_influential(CLEAN._replace(**changes), Learning(sizes, margins, margins), HALF, is_global)
     return set(np.argsort(places, kind="stable")[:120].tolist())
 
 
@@ -62,7 +62,15 @@ def test_margins_order_a_class_without_influence():
 
 def test_harmful_samples_and_wrong_labels_go_first_whatever_their_size():
     evidence = CLEAN._replace(is_harmful_m=IDS > 236, is_wrong_m=IDS > 233)
-    assert IDS[place_influential(evidence, Learning(SIZES, LEARNED), HALF) >= WRONG].tolist() == list(range(234, 240))
+    places = place_influential(evidence, Learning(SIZES, LEARNED, LEARNED), HALF)
+    assert IDS[places >= WRONG].tolist() == list(range(234, 240))
+
+
+def test_a_label_that_was_learned_late_is_skipped_only_under_noise():
+    learning = Learning(SIZES, LEARNED, HARDEST_UNLEARNED)
+    clean = place_influential(CLEAN, learning, HALF)
+    noisy = place_influential(CLEAN._replace(doubt_m=np.full(240, 0.1)), learning, HALF)
+    assert clean[216:].max() < 0.5 < noisy[216:].min()
 
 
 def test_the_cut_grows_with_the_removed_share_the_scarcity_and_the_noise():

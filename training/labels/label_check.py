@@ -255,7 +255,7 @@ def apply_exceptions(record: SampleRecord, judgement: Judgement, rule: Rule, out
 
 
 def add_margins(record: SampleRecord, outputs_SmC: np.ndarray) -> SampleRecord:
-    """Return the record with the final margins, and with those that tell whether a label was learned.
+    """Return the record with the final margins, and with those that tell whether a label was learned, not memorized.
 
     After a short training, both are the same. A long one memorizes wrong labels, so there the mean of all models
     counts (Pleiss et al. 2020)."""
@@ -266,12 +266,12 @@ def add_margins(record: SampleRecord, outputs_SmC: np.ndarray) -> SampleRecord:
     return dataclasses.replace(record, margin_m=margins[-1], learned_m=np.mean(margins, 0))
 
 
-def find_learned_margins(record: SampleRecord) -> np.ndarray:
-    """Return the margin [n] that tells whether stage 1 has learned each label. A judge's check lacks them."""
+def find_margins(record: SampleRecord) -> tuple[np.ndarray, np.ndarray]:
+    """Return both margins [n] of stage 1. A judge's check lacks them."""
     if record.judge or record.learned_m is None:
         record = list_samples(record.run, has_test=False)
         record = add_margins(record, model_outputs.collect_outputs(record.run, has_test=False))
-    return record.index_by_id(record.learned_m)
+    return record.index_by_id(record.margin_m), record.index_by_id(record.learned_m)
 
 
 def measure_margins(logits_mC: np.ndarray, labels_m: np.ndarray) -> np.ndarray:

@@ -16,6 +16,8 @@ from decentralized.training.protocols import Round, check_algorithm
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.devices import fetch
+from decentralized.utils.stored.folder_reader import RunFolder
+from decentralized.utils.stored.run_files import write_json
 from decentralized.workers.parallel import distributed
 
 
@@ -69,6 +71,17 @@ def mean_loss(event: Round) -> float:
             "lower --lr."
         )
     return event.train_loss_R[event.trained_R].mean().item()
+
+
+@contextlib.contextmanager
+def record_divergence(stage: RunFolder) -> Iterator[None]:
+    """Store a :class:`WorkerFailed` of the block, so that tables can tell such a run from an interrupted one."""
+    stage.divergence_path.unlink(missing_ok=True)
+    try:
+        yield
+    except WorkerFailed as error:
+        write_json(stage.divergence_path, {"error": str(error)})
+        raise
 
 
 @contextlib.contextmanager

@@ -48,7 +48,7 @@ EPILOG = (
 SCRIPTS = ("Config", "PruningConfig", "PruningCommand")  # the configurations of the two scripts
 OVERVIEW = {  # what their --help shows, as far as a script has these flags
     "the experiment": "pruning_algorithm train_ratio selection stage stage2_from dataset_name dataset_path download "
-    "model num_workers mode alpha epochs seeds explain",
+    "model num_workers mode alpha epochs flip_labels flip_kind score_formula seeds explain",
     "other data and training": "label_column checked_labels check_with image_size batch_size lr protocol device",
     "the run's folder": "results_dir run_name stage1_dir resume overwrite plots",
 }

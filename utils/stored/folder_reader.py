@@ -51,6 +51,7 @@ class RunFolder:
     # of a stage
     config_path = _Entry("config.json")
     summary_path = _Entry("summary.json")
+    divergence_path = _Entry("diverged.json")
     metrics_path = _Entry("metrics.jsonl")
     topology_path = _Entry("topology.json")
     corruption_path = _Entry("corruption.json")
@@ -209,6 +210,11 @@ class RunFolder:
     def is_finished(self) -> bool:
         """Return whether this stage, or all seeds below this folder, have ended."""
         return RunFolder(self.path.parent).is_team_pruning if self.is_team_stage else self.summary_path.is_file()
+
+    @property
+    def has_diverged(self) -> bool:
+        """Return whether this stage has stopped because its loss was not finite."""
+        return self.divergence_path.is_file() and not self.is_finished
 
     @property
     def has_labels(self) -> bool:

@@ -11,7 +11,7 @@ from decentralized.visualization.drawing import style
 
 LETTERS_AN_INCH = 13
 LINE = 0.2  # inches
-COLOUR = "#A33000"
+COLOUR = "#595959"
 
 
 @style.styled

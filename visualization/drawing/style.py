@@ -132,7 +132,7 @@ def name_log_scales(axes: Axes) -> None:
     """Add to the label of a logarithmic axis that it is one."""
     for axis in axes.xaxis, axes.yaxis:
         label = axis.get_label_text()
-        is_logarithmic = axis.get_scale() not in ("linear", "function")
+        is_logarithmic = axis.get_scale() != "linear"
         if is_logarithmic and label and "log scale" not in label and "symlog" not in label:
             gap = "\n" if axis is axes.yaxis and len(label) > 12 else " "  # a panel may be low
             axis.label.set_text(f"{label},{gap}log scale")
@@ -198,6 +198,18 @@ def series(lines: Lines, x: str, key: str) -> tuple[np.ndarray, np.ndarray]:
     return x_T, y_T
 
 
+def align_series(curves: Sequence[tuple[np.ndarray, np.ndarray]]) -> tuple[np.ndarray, np.ndarray]:
+    """Return the places [T] at which any seed was evaluated, within the range of all, and the values [S, T] there.
+
+    Seeds that stop at different rounds are evaluated at different ones, so each is interpolated linearly."""
+    if not all(len(x_T) for x_T, _ in curves):
+        return np.empty(0), np.empty((len(curves), 0))
+    places_T = np.unique(np.concatenate([x_T for x_T, _ in curves]))
+    first, last = max(x_T[0] for x_T, _ in curves), min(x_T[-1] for x_T, _ in curves)
+    places_T = places_T[(first <= places_T) & (places_T <= last)]
+    return places_T, np.array([np.interp(places_T, x_T, y_T) for x_T, y_T in curves])
+
+
 def line(axes: Axes, x_T: np.ndarray, y_T: np.ndarray, **look: Any) -> None:
     """Draw a curve; few points get markers, so that a single one is seen."""
     if len(x_T) <= 3:
@@ -218,18 +230,15 @@ def draw_mean_curve(
 ) -> int:
     """Draw the mean of ``key`` over runs that differ in the seed, and a band of their sample standard deviation.
 
-    Both are of the rounds that all runs logged, whose number is returned. ``alpha`` and ``band``: how dark the band is,
+    Both reach as far as all runs have come. Return the number of points. ``alpha`` and ``band``: how dark the band is,
     and its name in the legend; a single run has none. ``look``: how the curve looks.
     """
-    by_round = [
-        {row["round"]: (row[x], row[key]) for row in lines if row.get(x) is not None and row.get(key) is not None}
-        for lines in runs
-    ]
-    rounds = sorted(set.intersection(*map(set, by_round)))
-    xy_ST2 = np.array([[of_run[r] for r in rounds] for of_run in by_round], dtype=float).reshape(len(runs), -1, 2)
-    x_T, mean_T = xy_ST2.mean(0).T
+    logged = [[row for row in lines if row.get(x) is not None and row.get(key) is not None] for lines in runs]
+    _, x_ST = align_series([series(lines, "round", x) for lines in logged])
+    rounds, y_ST = align_series([series(lines, "round", key) for lines in logged])
+    x_T, mean_T = x_ST.mean(0), y_ST.mean(0)
     if len(runs) > 1:
-        deviation_T = xy_ST2[..., 1].std(0, ddof=1)
+        deviation_T = y_ST.std(0, ddof=1)
         low_T, high_T = mean_T - deviation_T, mean_T + deviation_T
         axes.fill_between(x_T, low_T, high_T, color=look["color"], alpha=alpha, linewidth=0, label=band)
     line(axes, x_T, mean_T, **look)

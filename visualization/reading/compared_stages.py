@@ -13,8 +13,9 @@ from typing import Any
 from decentralized.former_names import forward_names
 from decentralized.utils.errors import UsageError
 from decentralized.utils.files import PathLike
+from decentralized.utils.registry import AUTO
 from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.pruning_sentences import name_pruning, name_stage2
+from decentralized.utils.stored.pruning_sentences import KEEPING_ALL, describe_kept, name_pruning, name_stage2
 from decentralized.utils.stored.stage_folders import first_stage, is_stage, no_run, seeds_of, stages_of
 from decentralized.utils.stored.team_stages import STAGE2_FOLDER
 from decentralized.visualization.reading.run_names import name_rows, read_seeds_row
@@ -139,6 +140,16 @@ def read_pruning(group: StageGroup) -> dict[str, Any]:
     """Read how a stage was pruned; empty for a stage 1."""
     prunings = (RunFolder(stage).read_setup()["pruning"] for stage in group.stages)
     return dict(next(filter(None, prunings), {}))  # under auto, stage 1 stands in for the seeds that lose nothing
+
+
+def name_shares(groups: Sequence[StageGroup]) -> list[str]:
+    """Return the share of each stage after the first, as the title of a panel. It is empty for a training on all
+    samples, and for all stages unless they have several shares."""
+    shares = [""]
+    for pruning in map(read_pruning, groups[1:]):
+        is_pruned = pruning.get("algorithm") not in KEEPING_ALL and "ratio" in pruning
+        shares.append(describe_kept(AUTO if pruning.get("is_auto") else pruning["ratio"]) if is_pruned else "")
+    return shares if len(set(shares) - {""}) > 1 else [""] * len(groups)
 
 
 def name_stages(groups: Sequence[StageGroup]) -> list[str]:

@@ -32,7 +32,8 @@ PRUNED = ("prune_steps", "val_folds", "prune_scope", "stage2_from", *OF_SCORES) 
 TELLING = ("dataset_path", *PRUNED)  # of what changes no results by itself these say how a run was trained, and
 MACHINE = ("machine", "split")  # these groups how fast
 # 'pruning' and 'kept' say what a stage 2 was, and a row is all seeds.
-ASIDE = {"seed", "seeds", "keep_samples", "new_labels", "soft_labels", "start_weights"} | {
+OWN_FILES = ("keep_samples", "new_labels")  # of a stage 2; in other runs, they are the user's choice
+ASIDE = {"seed", "seeds", "soft_labels", "start_weights"} | {
     flag.name for flag in dataclasses.fields(PruningConfig)
     if not flag.metadata["changes_results"] and flag.name not in TELLING and flag.metadata["group"] not in MACHINE
 }  # fmt: skip
@@ -241,6 +242,7 @@ def differing(rows: Sequence[Row]) -> list[str]:
     names = dict.fromkeys(name for row in rows for name in row.config if name not in ASIDE)
     options = {name for row in rows for name in row.options}
     having = {name: [row for row in rows if name in row.config or name in options] for name in names}
+    having |= {name: [row for row in having.get(name, ()) if not row.config.get("pruning")] for name in OWN_FILES}
     return [name for name in names if len({setting_text(row.config.get(name)) for row in having[name]}) > 1]
 
 

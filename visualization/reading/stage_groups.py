@@ -65,9 +65,10 @@ class StageGroup:
         seeds = len(self.stages) + self.missing
         if not unfinished:
             return f"{self.missing} of {seeds} seeds missing" if self.missing else ""
+        state = "diverged" if all(RunFolder(stage).has_diverged for stage in self.unfinished) else UNFINISHED
         if seeds == 1:
-            return UNFINISHED
-        text = f"{unfinished} of {seeds} seeds {UNFINISHED}"
+            return state
+        text = f"{unfinished} of {seeds} seeds {state}"
         if unfinished < len(self.stages):
             text += " and left out"
         if self.missing:

@@ -12,7 +12,7 @@ from decentralized.utils.config.legacy import guess_is_default
 from decentralized.utils.errors import UsageError
 from decentralized.utils.stored.origin_names import COMPUTED, GIVEN
 from decentralized.visualization.drawing.measures import setting_text
-from decentralized.visualization.reading.run_rows import MACHINE, Row, differing, number_data
+from decentralized.visualization.reading.run_rows import MACHINE, OWN_FILES, Row, differing, number_data
 
 MOST_SETTINGS = 5  # with the data
 DEFAULTS = {flag.name: flag.default for flag in dataclasses.fields(Config)}
@@ -75,7 +75,8 @@ def spell_setting(value: object) -> str:
 
 def get_effective_setting(row: Row, name: str) -> object:
     """Return a setting of a run; None where it does not apply to the run."""
-    return row.config.get(name) if has_effect(row, name) else None
+    is_own_file = name in OWN_FILES and row.config.get("pruning")
+    return row.config.get(name) if has_effect(row, name) and not is_own_file else None
 
 
 def list_left_out(rows: Sequence[Row], columns: Sequence[str]) -> list[str]:

@@ -10,7 +10,7 @@ import json
 import math
 import os
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
 from urllib.parse import quote
@@ -105,11 +105,13 @@ class Review:
 
 @dataclass(frozen=True)
 class Section:
-    """A heading and what is under it; ``closed``: shown when asked for."""
+    """A heading and what is under it; ``closed``: shown when asked for. ``is_leading``: if it is the first
+    section, it stands above the summary."""
 
     title: str
     parts: Sequence[Any]
     closed: bool = False
+    is_leading: bool = False
 
     @property
     def anchor(self) -> str:
@@ -119,8 +121,8 @@ class Section:
 
 @dataclass(frozen=True)
 class Report:
-    """A whole report: large figures, the overview, the summary, then the sections; ``data``: its records, for
-    scripts."""
+    """A whole report: large figures, a leading section, the summary, then the other sections;
+    ``data``: its records, for scripts."""
 
     title: str
     summary: Sequence[Text]
@@ -189,5 +191,5 @@ def _fitting(report: Report, path: Path) -> tuple[list[Section], list[tuple[str,
                     continue
                 room -= size
             parts.append(part)
-        sections.append(Section(section.title, parts, section.closed))
+        sections.append(replace(section, parts=parts))
     return [section for section in sections if section.parts], linked

@@ -26,7 +26,7 @@ from decentralized.visualization.plots.pruning_plots import name_baselines, prun
 from decentralized.visualization.reading.run_records import Records
 from decentralized.visualization.reading.sample_scores import find_scores, load_rows
 from decentralized.visualization.reading.stage_groups import add_progress
-from decentralized.visualization.report.html_page import Cell, Picture, Table, Text, number
+from decentralized.visualization.report.html_page import Cell, Picture, Section, Table, Text, number
 from decentralized.visualization.report.summary import capitalize
 
 EXTREMES = 12  # samples of each end in a table
@@ -156,12 +156,18 @@ def title_retraining(run: Records) -> str:
     return f"{capitalize(name_change(algorithms))} and retraining"
 
 
+def list_pruning_sections(run: Records, metric: Measure, drawn: Sequence[Picture]) -> list[Section]:
+    """Return the section that leads the report, with the tables and the loss figure, and one with the other figures."""
+    parts = pruned(run, metric, drawn)
+    others = [part for part in parts if isinstance(part, Picture) and part.path.stem not in ("loss", "sweep")]
+    leading = Section(title_retraining(run), [part for part in parts if part not in others], is_leading=True)
+    return [leading, Section("Each comparison", others)]
+
+
 def pruned(run: Records, metric: Measure, drawn: Sequence[Picture]) -> list[Any]:
     """The prunings of a run, or of its seeds, against their random controls, and sweeps."""
     parts: list[Any] = []
     if paths := run.comparison_paths:
-        for path in paths:
-            parts += shares(path)
         rows = []
         has_intervals = not any(map(has_too_few_seeds, run.comparisons))
         change = name_change([record["algorithm"] for record in run.comparisons])
@@ -186,6 +192,8 @@ def pruned(run: Records, metric: Measure, drawn: Sequence[Picture]) -> list[Any]
         spread = "interval" if run.comparisons[0]["seeds"] == 1 else "mean ± standard deviation"
         head = ["run", f"test {metric.words}", spread, *(f"against {name}" for name in baselines.values())]
         parts.append(Table(f"Models after {change} and retraining", head, rows))
+        for path in paths:
+            parts += shares(path)
         if len(paths) == 1 and paths[0].stem != "comparison":  # the sheet of all prunings would repeat the table
             drawn = [picture for picture in drawn if picture.path.stem != "comparison"]
     if run.run_folder.sweep_path.is_file():

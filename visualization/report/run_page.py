@@ -88,8 +88,8 @@ def sections(run: Records) -> list[Section]:
     flipped = wrong_labels.table(wrong_labels.detected(run))
     predictions = "Confusion and per-class accuracy" if run.metric.is_accuracy else "Predictions"
     return [
-        Section(influence.title_retraining(run), influence.pruned(run, run.metric, take("Pruning and retraining"))),
-        Section("Overview", take("Overview")),
+        *influence.list_pruning_sections(run, run.metric, take("Pruning and retraining")),
+        Section("Overview", take("Overview"), is_leading=True),
         Section("Results by owner", training.tabulate_owners(run.gains, run.alone_comparison)),
         Section("Training", [*training.curves(run), *take("Training")]),
         Section("Wrong labels", [*list_check_parts(run.label_check, take("Wrong labels")), *flipped]),

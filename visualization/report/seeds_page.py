@@ -26,7 +26,7 @@ from decentralized.visualization.reading.run_records import Records
 from decentralized.visualization.reading.stage_groups import UNFINISHED, StageGroup
 from decentralized.visualization.report import summary
 from decentralized.visualization.report.html_page import Cell, Commands, Headline, Report, Section, Table, Text, number
-from decentralized.visualization.report.influence import pruned, title_retraining
+from decentralized.visualization.report.influence import list_pruning_sections
 from decentralized.visualization.report.training import faults, tabulate_owners
 from decentralized.visualization.report.wrong_labels import detected, say_detected_over_seeds
 
@@ -75,7 +75,7 @@ def report_of_seeds(folder: Path, seeds: Sequence[Path]) -> Report:
     )  # fmt: skip
     drawn = find_pictures(folder)
     sections = [
-        Section(title_retraining(above), pruned(above, metric, drawn.pop("Pruning and retraining", []))),
+        *list_pruning_sections(above, metric, drawn.pop("Pruning and retraining", [])),
         Section("Seeds", [table, *drawn.pop("Seeds", [])]),
         Section("Results by owner", tabulate_owners(read_gains(stage_folders), comparison)),
         # New sections; beside a single run in the same folder the other figures are of that run.

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping, Sequence
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -32,6 +33,7 @@ from decentralized.visualization.report.html_page import Headline, Text
 from decentralized.visualization.report.own_models import list_own_headlines, summarize_own_table
 
 COMMON = 0.3  # share of the most frequent class from which on accuracy alone is misleading
+MEASURED = re.compile(r"[+−]\d|from \d")  # in a line of a verdict that gives its own result
 UNITS = {"text": "texts", "imagefolder": "images", "audiofolder": "sounds", "timeseries": "windows"}  # of users' files
 
 
@@ -147,6 +149,8 @@ def describe_training(run: Records) -> Text:
 
 def describe_state(run: Records) -> list[Text]:
     """Return a line where a run has not ended or diverged, and where its accuracy is that of a constant answer."""
+    if run.stage_folder.has_diverged:
+        return [Text("The training diverged: its loss was no longer finite.", "bad")]
     if not run.summary:
         return [Text("The run is unfinished; the curves show its progress.", "unknown")]
     value = run.result.value
@@ -185,7 +189,7 @@ def describe_other_metrics(
 
 def describe_prunings(comparisons: Sequence[Mapping[str, Any]]) -> list[Text]:
     """Return what each pruning changed, then what their selections mean and what to try next."""
-    verdicts = [text for record in comparisons if (text := _describe_pruning(record))]
+    verdicts = _describe_verdicts(comparisons)
     selections = [pruning_sentences.get_selection(record) for record in comparisons]
     advice = pruning_sentences.explain_selections(selections)
     if comparisons and not any(get_selection_entry(selection).count_trainings for selection in selections):
@@ -193,6 +197,24 @@ def describe_prunings(comparisons: Sequence[Mapping[str, Any]]) -> list[Text]:
         advice += pruning_sentences.suggest_pruning(smallest, smallest["ratio"])
     notes = [Text(f"{capitalize(line)}.", "note") for line in advice]
     return verdicts + notes + advise_score_controls(comparisons)
+
+
+def _describe_verdicts(comparisons: Sequence[Mapping[str, Any]]) -> list[Text]:
+    """Return the verdicts. A caveat that several of them have follows once, after all."""
+    verdicts = [(record, text) for record in comparisons if (text := _describe_pruning(record))]
+    names_of_caveat: dict[str, list[str]] = {}
+    for record, text in verdicts:
+        for line in text.details:
+            if not MEASURED.search(line):
+                names_of_caveat.setdefault(line, []).append(pruning_sentences.name_stage2(record))
+    caveats_of_names: dict[str, list[str]] = {}
+    for line, names in names_of_caveat.items():
+        if len(names) > 1:
+            subject = "all of these" if len(names) == len(verdicts) else "; ".join(names)
+            caveats_of_names.setdefault(subject, []).append(line)
+    shared = {line for lines in caveats_of_names.values() for line in lines}
+    texts = [replace(text, details=[line for line in text.details if line not in shared]) for _, text in verdicts]
+    return texts + [Text(f"For {subject}:", "note", details=lines) for subject, lines in caveats_of_names.items()]
 
 
 def advise_score_controls(comparisons: Sequence[Mapping[str, Any]]) -> list[Text]:

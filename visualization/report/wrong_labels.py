@@ -7,6 +7,7 @@ from collections.abc import Mapping, Sequence
 import numpy as np
 
 from decentralized.utils.statistics import measure_detection, share_interval
+from decentralized.utils.stored.pruning_sentences import spell_method
 from decentralized.utils.stored.score_files import read_scores, strip_digest
 from decentralized.visualization.reading.run_records import Records
 from decentralized.visualization.reading.sample_scores import find_scores
@@ -35,8 +36,8 @@ def say_detected(found: Found) -> list[Text]:
     """Return the result in a sentence for each method but the random baseline."""
     return [
         Text(
-            f"{100 * one['found_as_many']:.0f} % of the lowest-scored samples by {method} have a wrong label, and "
-            f"{100 * one['chance']:.0f} % of all samples.",
+            f"{100 * one['found_as_many']:.0f} % of the lowest-scored samples by {spell_method(method)} have a wrong "
+            f"label, and {100 * one['chance']:.0f} % of all samples.",
             "good" if one["auroc"] >= GOOD else "",
         )
         for method, one in found.items()
@@ -53,8 +54,8 @@ def say_detected_over_seeds(records: Sequence[Found]) -> list[Text]:
         mean, low, high = share_interval([record[method]["found_as_many"] for record in records])
         ends = f" [{100 * low:.0f}, {100 * high:.0f}]" if len(records) > 2 else ""  # that of two seeds is too wide
         area = np.mean([record[method]["auroc"] for record in records])
-        text = f"{100 * mean:.0f}{ends} % of the lowest-scored samples by {method} have a wrong label, and "
-        text += f"{100 * records[0][method]['chance']:.0f} % of all samples ({len(records)} seeds)."
+        text = f"{100 * mean:.0f}{ends} % of the lowest-scored samples by {spell_method(method)} have a wrong label, "
+        text += f"and {100 * records[0][method]['chance']:.0f} % of all samples ({len(records)} seeds)."
         said.append(Text(text, "good" if area >= GOOD else ""))
     return said
 
