@@ -28,7 +28,7 @@ from decentralized.training.trainer import train
 from decentralized.utils.args import Config
 from decentralized.utils.config.fields import marked
 from decentralized.utils.errors import LEDGER, UsageError, check_installed, name_flag
-from decentralized.utils.process.progress import within
+from decentralized.utils.process.progress import say_once, within
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_files import read_json, read_result, write_json
 from decentralized.utils.stored.run_result import BESIDE, Metric
@@ -107,6 +107,11 @@ def each_seed(config: C) -> Iterator[C]:
     if config.seeds == 1:
         yield config
         return
+    if config.keep_samples and (config.flip_labels or config.worker_flips or config.bad_data):
+        say_once(
+            "warning: each seed flips other labels, but --keep_samples names the same samples for all of them: to "
+            "prune each seed, use main_pruned.py with --seeds"
+        )
     name, first = name_run(config), RunFolder(find_run_folder(config)).locate_seed(config.seed)
     for seed in range(config.seed, config.seed + config.seeds):
         own = RunFolder(name).locate_seed(seed).path.name

@@ -3,20 +3,23 @@
 import numpy as np
 import pytest
 from matplotlib.colors import to_rgb
+from matplotlib.figure import Figure
 from sklearn.datasets import load_digits
 from torch import nn
 
 import decentralized as dl
+from decentralized import main_pruned
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.pruning_sentences import EQUAL_STEPS
 from decentralized.visualization.drawing.measures import Shown
+from decentralized.visualization.drawing.style import draw_mean_curve
 from decentralized.visualization.experiment_figures import draw_experiment
 from decentralized.visualization.plot_utils import TEST_LOSS, Curve, draw_loss_curves, draw_stage_losses
 from decentralized.visualization.plots.pruning_plots import draw_run_comparison, prunings
 from decentralized.visualization.reading.run_names import name_runs
 from decentralized.visualization.reading.run_records import Records
 from decentralized.visualization.report import write_report
-from tests.command import prune
+from tests.command import prune, train
 
 
 def locate_epoch(axes, epoch):
@@ -28,19 +31,41 @@ def make_curve(first, last):
     return Curve("a stage", [lines], {"color": "black"})
 
 
-@pytest.mark.parametrize("first, last, is_stretched", [(8, 10, True), (8, 8.25, True), (0, 2, False), (8, 24, False)])
-def test_only_a_short_continued_stage_is_stretched(first, last, is_stretched):
+@pytest.mark.parametrize("first, last, insets", [(8, 10, 0), (8, 8.25, 1), (0, 2, 0), (8, 24, 0)])
+def test_the_epochs_are_linear_and_a_very_short_stage_2_has_an_inset(first, last, insets):
     figure = draw_loss_curves([make_curve(0, 8), make_curve(first, last)], Shown().loss, ["test"])
     [axes] = figure.axes
-    assert (abs(locate_epoch(axes, 8) - 0.5) < 0.01) == is_stretched and axes.get_xlabel() == "epoch"
-    assert ("stretched" in figure.legends[0].get_title().get_text()) == is_stretched
+    assert axes.get_xscale() == "linear" and len(axes.child_axes) == insets
     assert ("partly reset weights" in figure.legends[0].get_title().get_text()) == (first > 0)
 
 
-def test_a_stage_2_as_long_as_stage_1_has_half_of_a_plain_axis_and_its_jump_is_explained():
-    figure = draw_loss_curves([make_curve(0, 3), make_curve(3, 6)], Shown().loss, ["test"])
-    assert locate_epoch(figure.axes[0], 3) == pytest.approx(0.5) and figure.axes[0].get_xscale() == "linear"
-    assert figure.legends[0].get_title().get_text().endswith("\nstage 2 starts from partly reset weights")
+def test_seeds_with_other_evaluations_have_a_mean_curve_as_far_as_all_have_come():
+    def log(epochs, offset):
+        return [{"round": 10 * epoch, "epoch": epoch, TEST_LOSS: 10 - epoch + offset} for epoch in epochs]
+
+    seeds = [log([0, 2, 4, 6], 0), log([0, 3, 5], 2)]
+    [line] = draw_loss_curves([Curve("both", seeds, {"color": "black"})], Shown().loss, ["test"]).axes[0].lines
+    assert line.get_xydata().tolist() == [[epoch, 11 - epoch] for epoch in (0, 2, 3, 4, 5)]
+    axes = Figure().subplots()
+    assert draw_mean_curve(axes, seeds, "epoch", TEST_LOSS, alpha=0.1, color="black") == 5
+    assert axes.lines[0].get_xydata().tolist() == line.get_xydata().tolist()
+
+
+@pytest.mark.slow
+def test_each_share_has_a_row_and_the_report_leads_with_the_result(tmp_path):
+    run = train(tmp_path, "--plots").parent
+    flags = ["--stage1_dir", run, *"--pruning_algorithm if dice --train_ratio 0.9 0.5 --quiet".split()]
+    assert main_pruned.main(flags) == 0
+    figure = draw_stage_losses(run, has_both=True)
+    assert [axes.get_title("left").partition(":")[0] for axes in figure.axes] == 2 * ["50 % kept"] + 2 * ["90 % kept"]
+    assert len(figure.legends[0].texts) == 5 and all(len(axes.lines) == 5 for axes in figure.axes)
+    widths = {line.get_label(): line.get_linewidth() for line in figure.axes[0].lines}
+    assert widths["stage 2: IF (triage)"] > 1.5 * widths["stage 2: random"]
+
+    page = (run / "report.html").read_text().partition('id="data"')[0]
+    places = [page.index(text) for text in ("Models after pruning", "Loss over epochs of stage 1", 'id="summary"')]
+    assert places == sorted(places) and page.index("<img") < places[1] < page.index("<img", page.index("<img") + 1)
+    assert page.count('id="summary"') == page.count("the test of harm found nothing") == 1
 
 
 @pytest.mark.slow
@@ -52,7 +77,7 @@ def test_an_experiment_shows_both_losses_with_grey_controls(tmp_path):
     for axes in figure.axes:
         coloured = [line.get_label() for line in axes.lines if len(set(to_rgb(line.get_color()))) > 1]
         assert coloured == ["IF", "published DICE"] and len(axes.lines) == 6
-        assert locate_epoch(axes, 4) == pytest.approx(0.5)
+        assert 0.75 < locate_epoch(axes, 4) < 0.8
 
 
 @pytest.mark.slow

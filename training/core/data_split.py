@@ -264,12 +264,6 @@ def prune_shards(config: Config, split: DataSplit, kept_ids: Tensor | None) -> l
     all)."""
     if kept_ids is None and config.keep_samples:
         kept_ids = resolve_samples(config, "keep_samples", split.dataset, split.train_ids)
-        if config.seeds > 1 and split.corruption.get("flipped"):
-            warnings.warn(
-                "each seed flips other labels, but --keep_samples names the same samples for all of them: to prune "
-                "each seed, use main_pruned.py with --seeds",
-                stacklevel=2,
-            )
     shards = split.shards if kept_ids is None else [s[torch.isin(s, kept_ids)] for s in split.shards]
     empty = [k for k, s in enumerate(shards) if len(s) == 0]
     may_idle = kept_ids is not None and config.may_have_idle_workers and config.worker_weights == "samples"
