@@ -327,6 +327,8 @@ def publish_pruning(owner: OwnerRun, pruning: Pruning) -> list[str]:
     if pruning.method != "relabel":
         own_choice.write_removed_rows(owner.job, selection, folder / REMOVED)
     lines = describe_team_verdict(verdict, pruning)
+    if verdict.has_picked_checks and not selection.has_picked_checks:
+        lines.append("  these rows are another owner's, who has been warned: yours do not seem picked")
     is_trained = len(verdict.team.losses) > PRUNED
     lines.append(f"model: {RunFolder(folder).model_path if is_trained else owner.run.stage1.model_path}")
     lead = dataclasses.astuple(verdict.over_stage1.accuracy) if verdict.over_stage1 else None

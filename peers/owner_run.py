@@ -38,6 +38,7 @@ from decentralized.peers.links.wire import Version
 from decentralized.peers.owner_folder import JOURNAL, MAILBOXES, open_owner_folder
 from decentralized.peers.owner_state import OwnerState
 from decentralized.peers.team_file import NEEDS_ALL_OWNERS, Team, check_gossip, configure_owner, describe_team
+from decentralized.training.labels.refit.picked_checks import has_picked_checks
 from decentralized.training.measuring.final_result import add_simple_models, write_model
 from decentralized.training.measuring.observers import check_logs
 from decentralized.training.measuring.run_end import FinalModels
@@ -334,6 +335,8 @@ class OwnerRun:
                 write_model(self.job, self.fleet, ending.model_1D, self.run.stage1.model_path)
                 team_result["other_files"] = compare_model_files(own_results.digest_model(self.run.stage1), self.pool)
             own_results.check_own_labels(trainer, ending.model_1D, self.pool)
+            if has_picked_checks(own_results.prepare_own_check(trainer, ending.model_1D, self.pool, others=None)):
+                team_result["has_picked_checks"] = True
             test_ids = self.job.shares[0].test_ids
             team_result["old_model"] = compare_with_old_model(self.job, ending.model_1D, self._own, test_ids)
             if self.job.config.compare_alone is not False:

@@ -16,6 +16,7 @@ from decentralized.peers.pruning.stored_prunings import list_pruning_headlines, 
 from decentralized.utils.errors import UsageError, show_text
 from decentralized.utils.stored.checked_json import Count, Estimate, Number, Record, read_json
 from decentralized.utils.stored.folder_reader import RunFolder
+from decentralized.utils.stored.pruning_sentences import PICKED
 from decentralized.utils.stored.run_files import read_metrics
 from decentralized.utils.stored.run_result import Result
 from decentralized.utils.stored.schema import LabelCheck
@@ -63,6 +64,7 @@ class TeamResult:
     old_model: list[str] | None = None  # the comparison with the model of the team's previous run
     epsilon: float | None = None  # of a private run, whose ``value`` and ``test_samples`` have noise
     value_deviation: Number | None = None  # of that noise
+    has_picked_checks: bool | None = None  # this owner has
 
 
 def read_results(run: RunFolder) -> tuple[Result, TeamResult]:
@@ -102,6 +104,8 @@ def compare_with_alone(own: Result, team: TeamResult, is_class_rare: bool = Fals
 
 def compare_models(run: RunFolder, own: Result, team: TeamResult) -> tuple[AloneComparison, list[str]]:
     """Return the comparison with one model alone, and a line with the AUROC if both classes have enough samples."""
+    if team.has_picked_checks:
+        return Verdict(f"together or alone: {PICKED}", "unknown"), []
     is_class_rare = has_rare_class(read_test_classes(run.stage1))
     comparison = alone_comparison.choose_comparison([run.stage1], compare_with_alone(own, team, is_class_rare))
     if is_class_rare or own.others.get("auroc") is None:

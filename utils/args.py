@@ -76,9 +76,9 @@ class SampleFlags:
         choices=("auto", "none", "crop", "flip", "crop_flip", "shift_flip", "noise", "mask"),
     )
     photo_augment: str | None = flag(
-        None, help="what --augment auto means for colour photographs. A run keeps its choice (default: 'flip' for "
-        f"fine-tuning, and below {FEWEST_EPOCHS_WITH_CROPS} epochs for cnn_quick, resnet_quick, squeezenet_bn and "
-        "ResNets with their own recipe; otherwise 'shift_flip' for resnet_quick, and 'crop_flip' for the others)",
+        None, help="what --augment auto means for colour photographs. A run keeps its choice (default: 'shift_flip' "
+        f"for resnet_quick; 'flip' for fine-tuning, and below {FEWEST_EPOCHS_WITH_CROPS} epochs for cnn_quick, "
+        "squeezenet_bn and ResNets with their own recipe; otherwise 'crop_flip')",
         choices=("flip", "crop_flip", "shift_flip"),
         when=When(lambda c: may_augment_photos(vars(c)), "it applies where --augment auto augments photographs"),
     )

@@ -27,7 +27,7 @@ from decentralized.visualization.plots import several_runs
 from decentralized.visualization.plots.audit_plots import draw_sweep
 from decentralized.visualization.plots.figures import FIGURES, list_figures, plot_folder, plot_run, update_figures
 from decentralized.visualization.plots.several_runs import plot_compare, plot_seeds
-from decentralized.visualization.reading.compared_stages import find_run
+from decentralized.visualization.reading.compared_stages import enter_team_pruning, find_run
 
 __all__ = ["draw", "main", "plot_compare", "plot_folder", "plot_run", "plot_seeds"]
 
@@ -260,7 +260,8 @@ def _draw_losses(args: argparse.Namespace, write: Callable[[Figure, Path], Path]
     if args.out:
         return write(figure, args.out)
     if len(args.runs) == 1:
-        path = find_run(folder) / "loss.png"
+        stage = enter_team_pruning(folder)
+        path = (stage.parent if RunFolder(stage).is_team_stage else find_run(folder)) / "loss.png"
     else:
         path = several_runs.compare_path([first_stage(run) for run in args.runs], loss=True)
     return write(figure, path.with_stem("_".join([path.stem, *kinds])) if args.curves else path)

@@ -111,18 +111,25 @@ def draw_losses(
     ]
     if set(kinds) - {"training", "test"} and any(map(several_runs.was_pruned, stages)):
         notes = ["validation samples were used for pruning", *notes]
+    if all(RunFolder(stage).parent.agreed_path.is_file() for stage in stages):
+        notes = ["final test loss: of the team's model on the owner's test samples; shares: of the team", *notes]
+        return draw_loss_curves(curves, loss, kinds, notes, whose="the owner's own model")
     return draw_loss_curves(curves, loss, kinds, notes)
 
 
 @styled
-def draw_loss_curves(curves: Sequence[Curve], loss: Measure, kinds: Sequence[str], notes: Sequence[str] = ()) -> Figure:
-    """Draw a column for each of these LOSS_KINDS, and a row for each share. ``notes`` are lines above the legend."""
+def draw_loss_curves(
+    curves: Sequence[Curve], loss: Measure, kinds: Sequence[str], notes: Sequence[str] = (), whose: str = ""
+) -> Figure:
+    """Draw a column for each of these LOSS_KINDS, and a row for each share. ``notes`` are lines above the legend.
+    ``whose`` names the model, if it is not that of a simulation."""
     shares = list(dict.fromkeys(curve.share for curve in curves if curve.share)) or [""]
     figure = Figure(figsize=(SIZE[0] * len(kinds), SIZE[1] + ROW * (len(shares) - 1)))
     for share, row in zip(shares, figure.subplots(len(shares), len(kinds), squeeze=False), strict=True):
         shown = [curve for curve in curves if curve.share in ("", share)]
         for axes, kind in zip(row, kinds, strict=True):
-            model = _draw_panel(axes, shown, loss, kind)
+            simulated_model = _draw_panel(axes, shown, loss, kind)
+            model = whose or simulated_model
             axes.set_title(": ".join(filter(None, [share, model if len(kinds) > 1 else ""])).capitalize())
     _scale_panels(figure, [loss] * len(figure.axes), list(kinds) * len(shares))
     heading = _describe_seeds(curves) if len(kinds) > 1 else f"{model}: {_describe_seeds(curves)}"

@@ -23,6 +23,8 @@ def resolve_augmentation(settings: Mapping[str, Any], has_colour_images: bool) -
         return settings["augment"]
     if not has_colour_images or not may_augment_photos(settings):
         return "none"
+    if settings["model"] == "resnet_quick":  # without shifts, it memorizes half of CIFAR-10 in the steps of ten epochs
+        return settings["photo_augment"] or "shift_flip"
     is_usually_short = settings["model"] in QUICK_NETWORKS or is_fine_tuning(settings)
     return settings["photo_augment"] or ("flip" if is_usually_short else "crop_flip")
 

@@ -37,6 +37,7 @@ from decentralized.utils.registry import BUILT_IN
 from decentralized.utils.stored.formats import resolve_network
 
 # What holds without any preset. Eight workers then gossip on a ring, and colour photographs get 'crop_flip'.
+# A batch is that of one worker, and a warm-up counts steps. Stage 2 trains as stage 1 does.
 GENERAL: dict[str, Any] = {
     "model": "cnn", "epochs": 40, "batch_size": 32, "optimizer": "sgd", "lr": 0.05, "momentum": 0.9, "wd": 5e-4,
     "scheduler": "cosine", "warmup_step": 0, "worker_weights": "equal",
@@ -126,6 +127,7 @@ def has_network_values(name: str) -> Condition:
 # ---- the table -------------------------------------------------------------------------------------------------------
 
 # An optimizer, a rate or a momentum is usually a paper's, and was chosen for the general defaults.
+# RESNETS are resnet18, resnet34 and resnet50.
 RESNET_UNDER_GOSSIP = Preset(
     "ResNet under gossip", with_network(*RESNETS) & FROM_RANDOM, GOSSIP_RECIPE, since="has_resnet_recipe",
     unless={
@@ -261,7 +263,8 @@ PRESETS = (
     Preset("rate for LoRA", LORA, {"lr": 0.01, "eps": 0.01}, unless={"lr": GIVEN}),  # then scores predict retraining
 
     # 4. Crops slow learning down, and pay only once a network begins to memorize its images. Without a preset, the
-    # quick networks and fine-tunings only flip their photographs.
+    # quick networks and fine-tunings only flip their photographs, and resnet_quick also shifts them. LONG means 20
+    # epochs or more.
     Preset(
         "crops for a long training", with_network(*QUICK_NETWORKS) & LONG, {"photo_augment": "crop_flip"},
         since="has_crops_by_length",

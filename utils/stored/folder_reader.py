@@ -340,7 +340,7 @@ class RunFolder:
     def read_summary(self) -> dict[str, Any]:
         """Read the summary of a finished stage, or of all seeds."""
         if self.is_team_stage and self.is_finished:
-            *_, last_evaluation = {}, *self.read_evaluations()
+            *_, last_evaluation = {}, *(line for line, _ in read_lines(self.metrics_path))
             return team_stages.read_summary(self.path, RunFolder(self.path.parent).verdict_path, last_evaluation)
         return read_json(self.summary_path)
 
@@ -357,6 +357,8 @@ class RunFolder:
         earlier = run if run.has_run else run.stage1
         summary = _open(earlier.summary_path) if earlier.is_finished else Record(earlier.summary_path, {})
         costs = {name: summary.get(name, schema.Number) if summary.has(name) else math.nan for name in names}
+        if self.is_team_stage and earlier.has_metrics:  # an owner's summary counts all traffic, but its curves do not
+            costs["bytes"] = max((line.get("bytes") or 0 for line in earlier.read_evaluations()), default=math.nan)
         return {name: cost + costs[name] for name, cost in earlier.read_earlier_costs().items()}
 
     def read_evaluations(self) -> list[schema.Evaluation]:

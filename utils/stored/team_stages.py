@@ -76,7 +76,9 @@ def read_pruning(stage: Path, verdict_path: Path, stage1_epochs: float) -> dict[
 
 
 def read_summary(stage: Path, verdict_path: Path, last_evaluation: Evaluation) -> dict[str, Any]:
-    """Read the summary of a finished stage. As in an owner's stage 1, the results are on its own test samples."""
+    """Read the summary of a finished stage. As in an owner's stage 1, the results are on its own test samples.
+
+    It has no bytes, because those of stage 1 count all of an owner's traffic, which is not known for one training."""
     verdict, model = read_results(stage, verdict_path)
     own = verdict["own"]
     return {
@@ -88,7 +90,6 @@ def read_summary(stage: Path, verdict_path: Path, last_evaluation: Evaluation) -
         "rounds": last_evaluation.get("round"),
         "seconds": last_evaluation.get("seconds"),
         "virtual_seconds": last_evaluation.get("virtual_seconds"),
-        "bytes": last_evaluation.get("bytes"),
         "consensus_distance": None,
         "stopped_early": False,
     }

@@ -38,7 +38,10 @@ class Records:
         self.folder, self.stage = folder, stage or RunFolder(folder).stage1.path
         self.run_folder, self.stage_folder = RunFolder(self.folder), RunFolder(self.stage)
         if self.run_folder.agreed_path.is_file():
-            raise UsageError(f"{folder} is one owner's part of a team's run: its curves are in its report.html.")
+            raise UsageError(
+                f"{folder} is one owner's part of a team's run: its curves are in its report.html, and the command "
+                "'plot' draws them with --loss."
+            )
 
     def find(self, pattern: str) -> list[Path]:
         """Return the files of this name, with or without a star, in the folder of the stage or in that of the run."""

@@ -35,9 +35,12 @@ def write_report(folder: PathLike, stage1: PathLike | None = None) -> Path:
     Pass ``stage1`` if the scored stage is in another folder. Raises UsageError if there is no run, a record is damaged,
     or the file cannot be written.
     """
+    from decentralized.visualization.reading.compared_stages import enter_team_pruning
     from decentralized.visualization.report.html_page import write
 
     folder = Path(folder)
+    if RunFolder(team_stage := enter_team_pruning(folder)).is_team_stage:
+        folder = RunFolder(team_stage).parent.path
     if RunFolder(folder).has_metrics:
         folder, stage1 = folder.parent, folder if RunFolder(folder).is_stage1 else stage1
     return write(_report_of(folder, Path(stage1) if stage1 else None), RunFolder(folder).report_path)

@@ -6,6 +6,7 @@ import pytest
 
 from decentralized import main_pruned
 from decentralized.peers.owner_pruning import prune_together, publish_pruning
+from decentralized.peers.page import describe_result
 from decentralized.peers.pruning.pruning_request import Pruning
 from decentralized.utils.stored.pruning_sentences import NO_VERDICT, PICKED, STILL_IN_WEIGHTS
 from tests.command import load
@@ -54,6 +55,8 @@ def test_one_owners_picked_rows_teach_nothing_and_withhold_every_verdict(tmp_pat
         assert PICKED in output and "better than" not in output and "worse than" not in output
     assert ["warning: the checked samples seem picked" in output for output in (simulated, *lines)] == [1, 1, 0, 0]
     assert len(load(team.runs[0].path / RELABEL.name / "selection.json")["corrected"]) < 40
+    assert ["another owner's" in output for output in lines] == [False, True, True]
+    assert [PICKED in describe_result(run)[0][0] for run in team.runs] == [True, False, False]
     assert "seem picked" in team.runs[0].label_check_path.read_text()
 
     owners = team.finish(lambda owner: prune_together(owner, Pruning("if", "0.8")))

@@ -5,6 +5,7 @@ import shutil
 
 import pytest
 
+import decentralized as dl
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.visualization import plot_command
 from decentralized.visualization.plot_utils import draw_stage_losses
@@ -36,11 +37,13 @@ def test_a_stored_pruning_is_drawn_with_its_control_by_any_of_its_folders(tmp_pa
         assert list(list_curves(folder)) == names
     with contextlib.chdir(pruning):
         assert plot_command.main(["."]) == 0
-    assert (run / "loss.png").is_file()
+    assert (pruning / "loss.png").is_file() and not (run / "loss.png").exists()
+    assert plot_command.main([str(run)]) == 0 and (run / "loss.png").is_file()
+    assert "test accuracy" in repr(dl.open(pruning / "random"))
     assert plot_command.main([str(run / "stage1"), str(pruning / "pruned"), "--out", str(tmp_path / "a.png")]) == 0
 
     (pruning / "loss.png").unlink(missing_ok=True)
-    assert "Your losses before and after" in write_report(run).read_text()
+    assert "Your losses before and after" in write_report(pruning).read_text()
 
 
 @pytest.mark.slow
