@@ -5,7 +5,7 @@ import pytest
 import torch
 from PIL import Image, ImageOps
 
-from decentralized.data.core.transforms import augment, normalize, resize
+from decentralized.data.core.transforms import PHOTO_AUGMENTATIONS, augment, normalize, resize
 from decentralized.utils.random import integers
 
 BILINEAR = Image.Resampling.BILINEAR
@@ -65,6 +65,14 @@ def test_augment_is_a_function_of_the_key_and_draws_all_crops_evenly():
     kinds, count = out.flatten(1).unique(dim=0, return_counts=True)
     assert len(kinds) == 18  # 3 x 3 crops, each plain or mirrored
     assert count.min() > 400 and count.max() < 600  # 500 expected, standard deviation 22
+
+
+def test_shifts_repeat_the_border_where_crops_leave_it_black():
+    images, keys = batch(200, 3, 6, 5).clamp(min=1), torch.arange(200)
+    shifted = augment(images, keys, **PHOTO_AUGMENTATIONS["shift_flip"])
+    cropped = augment_loop(images, keys, pad=2, flip=True)
+    assert shifted.min() > 0 and cropped.min() == 0
+    assert torch.equal(shifted[cropped > 0], cropped[cropped > 0])
 
 
 def test_resize_agrees_with_pil():

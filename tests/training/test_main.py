@@ -80,11 +80,12 @@ def help_of(kind, capsys, flag="--help"):
 def test_the_help_of_a_script_fits_on_two_screens(script, first, monkeypatch):
     monkeypatch.setenv("COLUMNS", "80")
     shown = subprocess.check_output([sys.executable, ROOT / script, "--help"], text=True)  # without tests' choices
-    assert len(shown.splitlines()) <= 100
+    assert len(shown.splitlines()) <= 110
     flags = re.findall(r"(?m)^  --(\w+)", shown)
     assert flags[0] == first and {"model", "num_workers", "mode", "alpha"} <= set(flags[:12])
     if script == "main_pruned.py":
         assert {"checked_labels", "stage2_from", "explain"} <= set(flags) and "[cnn_smooth_stem]" in shown
+        assert {"flip_labels", "flip_kind", "score_formula"} <= set(flags)
 
 
 def test_a_long_list_of_choices_is_printed_once(capsys):

@@ -51,6 +51,13 @@ def test_other_trainings_keep_the_general_defaults(flags):
     assert describe(configure(f"--model resnet18 --epochs 4 {flags}")) == GENERAL
 
 
+@pytest.mark.parametrize("flags, augmentation", [
+    ("", "shift_flip"), ("--epochs 35", "shift_flip"), ("--augment flip", "flip"), ("--dataset_name svhn", "none"),
+])  # fmt: skip
+def test_the_quick_resnet_shifts_photographs_at_any_length(flags, augmentation):
+    assert describe(configure(f"--model resnet_quick {flags}"))[2] == augmentation
+
+
 @pytest.mark.parametrize("kind", [WalkConfig, ValuationConfig])
 def test_applications_without_gossip_keep_theirs(kind):
     assert describe(configure("--model resnet18", kind)) == GENERAL
