@@ -5,6 +5,7 @@
 
 Settings and seeds can run side by side. Stage 2 starts anew, with the steps of stage 1 unless a row says otherwise.
 "Format 17" is the cover, on the same stage 1. "Margin" gives triage one minus the margin in place of IF's sizes.
+"No border" keeps the influential samples of small data too. "Five folds" gives IF's sizes the fewest folds of a team.
 Each seed is an ordinary run. With cifar_command.py, --stage1_dir and --sweep, main_pruned.py draws the setting shares.
 """
 
@@ -19,6 +20,7 @@ from statistics import fmean
 from typing import NamedTuple
 from unittest import mock
 
+import numpy as np
 import torch
 
 from decentralized.benchmarks.cifar_arrays import VAL_FRACTION, register_archives, register_images
@@ -26,8 +28,11 @@ from decentralized.benchmarks.harness import OwnOptions, Report, benchmark, opti
 from decentralized.benchmarks.pruning.against_chance import retrain
 from decentralized.benchmarks.stored_results import load_result
 from decentralized.benchmarks.tables import Table
+from decentralized.peers.pruning.validation_folds import FEWEST_FOLDS
 from decentralized.pruning.choosing.kept_samples import select_kept_samples
 from decentralized.pruning.jobs.prune import run_stage2
+from decentralized.pruning.rules import influential, triage
+from decentralized.pruning.rules.stored_harm import examine_run
 from decentralized.training.labels.label_check import find_margins
 from decentralized.training.labels.record_store import load_record
 from decentralized.training.scoring.stage1 import Stage1, open_stage1
@@ -38,7 +43,7 @@ from decentralized.utils.registry import DATASETS, RANDOM_SCORES
 from decentralized.utils.stored.formats import Rules
 from decentralized.utils.stored.pruning_sentences import format_share
 
-ALL, FORMER, MARGIN = "noprune", "format 17", "margin"
+ALL, FORMER, MARGIN, NO_BORDER, FEW_FOLDS = "noprune", "format 17", "margin", "no border", "five folds"
 SEEDS = (101, 102, 103)  # which have chosen nothing
 
 
@@ -81,6 +86,7 @@ RIVALS = (
 SHARES = tuple(Choice(method, share) for share in (0.9, 0.7, 0.3) for method in ("if", "random"))
 SHORTER = (Choice("if", has_half_of_steps=True), Choice(ALL, 1.0, has_half_of_steps=True))
 OF_CIFAR, OF_OTHERS = compare_with_former(0.8, 0.5), compare_with_former(0.6, 0.2)
+OF_SMALL = (*OF_OTHERS, Choice(NO_BORDER, 0.6), Choice(NO_BORDER, 0.2))
 QUICK = "--model cnn_quick --augment flip --epochs 8"
 MLP = "--model mlp --epochs 15 --worker_weights samples"
 FASHION = f"{MLP} --dataset_name fashionmnist --image_size 14 --val_fraction 0.0033"
@@ -92,12 +98,12 @@ SETTINGS = {
     "worst": Setting("cifar10_worst", QUICK, (*BY_IF, Choice(FORMER), *RIVALS), seeds=3),
     "one_person": Setting("cifar10_one_person", QUICK, OF_CIFAR),
     "pairs": Setting("cifar10_clean", f"{QUICK} --flip_labels 0.2 --flip_kind pairs", OF_CIFAR),
-    "skewed": Setting("cifar10_clean", f"{QUICK} --alpha 0.1", OF_CIFAR),
+    "skewed": Setting("cifar10_clean", f"{QUICK} --alpha 0.1", (*OF_CIFAR, Choice(FEW_FOLDS))),
     "memorized": Setting("cifar10_one_person", f"{QUICK} --epochs 24", OF_CIFAR, images=4000),
     "cifar100": Setting("cifar100_clean", QUICK, OF_OTHERS, images=11_500),
-    "fashion_4000": Setting("fashion", f"{FASHION} --max_train 4000", OF_OTHERS),
+    "fashion_4000": Setting("fashion", f"{FASHION} --max_train 4000", OF_SMALL),
     "fashion": Setting("fashion", FASHION, OF_OTHERS),
-    "digits": Setting("", MLP, OF_OTHERS),
+    "digits": Setting("", MLP, OF_SMALL),
     "churn": Setting("churn", "--label_column Churn", OF_OTHERS),
     "trec": Setting(
         "trec", "--label_column label --model hf:sentence-transformers/all-MiniLM-L6-v2 --trainable head", OF_OTHERS
@@ -175,6 +181,14 @@ def measure_choice(open_run: Callable[[], Stage1], choice: Choice) -> float:
         execution = dataclasses.replace(stage1.job.execution, rules=Rules.before("has_influential_triage"))
         former = dataclasses.replace(stage1, job=dataclasses.replace(stage1.job, execution=execution))
         return retrain(stage1, select_kept_samples(former, "if", choice.share))
+    if choice.method == NO_BORDER:
+        with mock.patch.multiple(influential, FEWEST_KEPT=0, FEWEST_OF_CLASS=0):
+            return retrain(stage1, select_kept_samples(stage1, "if", choice.share))
+    if choice.method == FEW_FOLDS:
+        folds = np.array_split(examine_run(stage1).influences_mG, FEWEST_FOLDS, axis=1)
+        sizes_m = influential.measure_sizes(np.column_stack([influences_mg.sum(1) for influences_mg in folds]))
+        with mock.patch.object(triage, "load_sizes", return_value=sizes_m):
+            return retrain(stage1, select_kept_samples(stage1, "if", choice.share))
     if choice.method == MARGIN:
         margins_n = torch.from_numpy(find_margins(load_record(stage1, is_pruning=True))[0])
         return retrain(stage1, select_kept_samples(stage1, "el2n", choice.share, scores_n=1 - margins_n))
