@@ -2,7 +2,8 @@
 
 A model that has learned a sample well is hardly changed by it, so such samples can go. The samples that it has not
 learned are the most influential of all. If all of them stayed, they would outweigh the others, and the new model would
-fit the exceptions. So they are thinned a little more than the data as a whole, and all go if labels are noisy.
+fit the exceptions. So they are thinned more than the data as a whole, and all go if labels are noisy. Fewer data leave
+more samples unlearned, so the cut grows as the data shrink.
 
 The constants are measured in docs/measurements/pruning-results.md.
 
@@ -19,8 +20,7 @@ from decentralized.utils.stored.formats import Rules
 
 FEWEST_KEPT = 5000  # samples; with fewer, or with fewer
 FEWEST_OF_CLASS = 400  # in the mean class, a cover is better
-# The skipped share of the unlearned samples over the removed share of all, by the kept samples of the mean class:
-CUT_FACTORS = {600: 1.5, 2000: 1.1}
+CUT_FACTOR = 1.5  # the skipped share of the unlearned samples, over the removed share of all samples
 NOISY = 0.03  # the label check's estimated share of wrong labels, from which all unlearned samples are skipped
 
 
@@ -56,10 +56,9 @@ def measure_sizes(influences_mG: np.ndarray) -> np.ndarray:
     return np.sqrt(np.square(influences_mG).mean(1))
 
 
-def choose_skipped_share(demand: Demand, noise: float) -> float:
+def choose_skipped_share(kept_share: float, noise: float) -> float:
     """Return which share of the unlearned samples is skipped. ``noise``: the estimated share of wrong labels."""
-    factor = np.interp(demand.kept_of_class, list(CUT_FACTORS), list(CUT_FACTORS.values()))
-    return float(min(1, max(factor * (1 - demand.share), noise / NOISY)))
+    return min(1, max(CUT_FACTOR * (1 - kept_share), noise / NOISY))
 
 
 def choose_margins(final_k: np.ndarray, early_k: np.ndarray, noise: float) -> np.ndarray:

@@ -134,7 +134,7 @@ def place_influential(evidence: Evidence, learning: Learning, demand: Demand, is
         own = np.flatnonzero(evidence.is_sound_m & (groups_m == group))
         noise = evidence.doubt_m[groups_m == group].mean()
         margins_k = choose_margins(learning.margins_m[own], learning.early_margins_m[own], noise)
-        is_skipped_k = find_skipped(margins_k, evidence.is_helpful_m[own], choose_skipped_share(demand, noise))
+        is_skipped_k = find_skipped(margins_k, evidence.is_helpful_m[own], choose_skipped_share(demand.share, noise))
         for label in np.unique(evidence.labels_m[own]):
             is_of_class_k = evidence.labels_m[own] == label
             rows_b = own[is_of_class_k]

@@ -73,12 +73,11 @@ def test_a_label_that_was_learned_late_is_skipped_only_under_noise():
     assert clean[216:].max() < 0.5 < noisy[216:].min()
 
 
-def test_the_cut_grows_with_the_removed_share_the_scarcity_and_the_noise():
-    def choose(share=0.5, samples=50_000, noise=0.0):
-        return choose_skipped_share(Demand(share, samples, classes=10), noise)
-
-    assert 0 < choose(share=0.9) < choose() < choose(share=0.3)
-    assert choose() < choose(samples=12_000) < choose(noise=0.1) == 1
+def test_the_cut_grows_with_the_removed_share_and_the_noise():
+    skipped = [choose_skipped_share(kept_share, noise=0) for kept_share in (1, 0.9, 0.5, 0.3)]
+    assert skipped == pytest.approx([0, 0.15, 0.75, 1])
+    assert choose_skipped_share(0.9, noise=0.015) == 0.5
+    assert choose_skipped_share(0.9, noise=0.1) == 1
 
 
 def test_influences_of_both_signs_do_not_cancel():
