@@ -1,6 +1,8 @@
-"""Numbers in messages, pages and plots: a count with its noun, and a number of bytes with its unit."""
+"""Phrases of messages, pages and plots: a count with its noun, a list, and a number of bytes with its unit."""
 
 from __future__ import annotations
+
+from collections.abc import Sequence
 
 BYTE_UNITS = ("B", "kB", "MB", "GB", "TB")
 
@@ -19,6 +21,11 @@ def inflect_noun(count: float, noun: str, plural: str | None = None) -> str:
     if count == 1:
         return noun
     return plural or f"{noun}s"
+
+
+def spell_list(words: Sequence[str], conjunction: str = "and") -> str:
+    """Return one or more words as a list in a sentence: 'a', 'a and b', 'a, b and c'."""
+    return f" {conjunction} ".join(filter(None, (", ".join(words[:-1]), words[-1])))
 
 
 def format_bytes(count: float) -> str:

@@ -22,6 +22,7 @@ from decentralized.utils.errors import UsageError
 from decentralized.utils.stored.checked_json import damaged
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_files import PathLike, read_record
+from decentralized.utils.wording import spell_list
 from decentralized.visualization.drawing.measures import Measure, number_axis
 from decentralized.visualization.drawing.style import LONGEST_LABEL, category, note, plain, save, styled
 from decentralized.visualization.reading.run_names import spell_flag
@@ -142,7 +143,7 @@ def draw_grid(axes: dict[str, list[str]], points: list[tuple[dict[str, str], Row
         where = "outside lower left" if is_long else "outside right center"
         figure.legend(handles=handles, loc=where, title=title, alignment="left")
     flags = [spell_flag(flag) for flag in (over, *rest, *([split] if split else []))]
-    listed = " and ".join(filter(None, (", ".join(flags[:-1]), flags[-1])))
+    listed = spell_list(flags)
     title = f"Test {measure.words if measure else 'results'} by {listed}"
     if counts := sorted({len(row.values) for _, row in ended}):
         seeds = " to ".join(map(str, dict.fromkeys([counts[0], counts[-1]])))

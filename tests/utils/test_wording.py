@@ -3,7 +3,7 @@
 import numpy as np
 import pytest
 
-from decentralized.utils.wording import count_noun, format_bytes, inflect_noun
+from decentralized.utils.wording import count_noun, format_bytes, inflect_noun, spell_list
 
 
 @pytest.mark.parametrize(
@@ -34,3 +34,8 @@ def test_an_irregular_plural_is_given():
 )
 def test_bytes_are_rounded_before_their_unit_is_chosen(count, text):
     assert format_bytes(count) == text
+
+
+def test_a_list_has_commas_and_one_conjunction():
+    assert [spell_list(list("abc")[:count]) for count in (1, 2, 3)] == ["a", "a and b", "a, b and c"]
+    assert spell_list(("a", "b"), "or") == "a or b"

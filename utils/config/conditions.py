@@ -27,6 +27,7 @@ from decentralized.utils.registry import (
     load,
 )
 from decentralized.utils.user_code import list_method_options, list_network_options, list_options, parse_options, short
+from decentralized.utils.wording import spell_list
 
 # ---- algorithms --------------------------------------------------------------------------------------------
 
@@ -46,7 +47,7 @@ def asks_graph(c: Any) -> bool:
 
 def only(name: str, *values: Any) -> When:
     """Return the condition that another flag has one of these values."""
-    listed = " or ".join(filter(None, (", ".join(values[:-1]), values[-1])))
+    listed = spell_list(values, "or")
     if name == "protocol":
         return When(lambda c: has_flags_of(c, *values), f"it needs --protocol {listed}")
     return When(lambda c: getattr(c, name) in values, f"it needs --{name} {listed}")

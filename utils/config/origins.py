@@ -18,6 +18,7 @@ from decentralized.utils.config.second_network import list_second_flags
 from decentralized.utils.errors import name_flag
 from decentralized.utils.process.command import is_in_command, undo_at_end
 from decentralized.utils.stored.origin_names import COMPUTED, GIVEN
+from decentralized.utils.wording import spell_list
 
 
 class Request(NamedTuple):
@@ -111,7 +112,8 @@ def describe_switch(config: Config, now: Situation, preset: Preset, flags: list[
     if not changes or not flags:
         return ""
     verb = "switch" if len(flags) > 1 else "switches"
-    return f"{' and '.join(map(name_flag, flags))} {verb} off the preset '{preset.name}': {', '.join(changes)}"
+    given = spell_list([name_flag(flag) for flag in flags])
+    return f"{given} {verb} off the preset '{preset.name}': {', '.join(changes)}"
 
 
 def force_preset(now: Situation, preset: Preset) -> Situation:
