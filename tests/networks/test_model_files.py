@@ -53,7 +53,7 @@ def test_a_pruned_model_outlives_its_first_stage(pruned, copy_run, tmp_path):
     second = locate_models(copy_run(pruned))[1]
     before = load_trained(second)
     train(tmp_path, "--trainable", "head", "--seed", 1, "--overwrite")  # with other frozen weights
-    assert_equal(load_trained(second), before)
+    assert_equal(load_trained(tmp_path / "run/replaced-1/stage2_random_0.5/model.safetensors"), before)
 
 
 def test_an_earlier_result_keeps_its_pruned_model(pruned, copy_run, tmp_path):

@@ -61,7 +61,7 @@ def test_each_worker_grows_from_its_cover_to_its_share_and_the_result_states_the
     capsys.readouterr()
     prune(tmp_path, *GROW, "--no-quiet")
     printed = capsys.readouterr()
-    assert "up to 4 trainings" in printed.out and "--selection grow" not in printed.out
+    assert "up to 4 trainings" in printed.out and "often keeps better samples" not in printed.out
     assert "growing the kept samples" in printed.err
     assert load(folder / "comparison.json")["trainings"] == 4
 

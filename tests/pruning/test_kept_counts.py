@@ -22,6 +22,6 @@ def test_counts_add_up_stay_near_each_share_and_grow_with_it(sizes, one, other):
     assert (smaller <= larger).all() and (larger <= sizes).all() and ((smaller > 0) == (np.array(sizes) > 0)).all()
 
 
-def test_a_share_that_cannot_be_met_is_said():
+def test_a_share_that_cannot_be_met_gets_a_warning():
     assert describe_true_share(0.06, 40, 400).endswith("keeps 40 of 400 samples, which is 10.0 %")
     assert describe_true_share(0.16, 64, 400) == describe_true_share(0.5, 4, 7) == ""

@@ -9,7 +9,7 @@ import pytest
 import torch
 
 from decentralized import main_pruned
-from decentralized.pruning.rules.request import select_best
+from decentralized.pruning.rules.request import count_kept_by_worker, select_best
 from decentralized.training.scoring.retrain import mask_samples, train_replicas
 from decentralized.training.scoring.score_cache import load_scores, select_fold
 from decentralized.training.scoring.stage1 import open_stage1
@@ -129,7 +129,8 @@ def test_parts_judge_what_the_others_propose(chosen):
     part = select_fold(stage1.run, 0, 5)
     job, worker_n = stage1.job, stage1.run.worker_of_n.cpu()
     scores = [load_scores(stage1, "delete", fold=(f, 5))[0] for f in range(1, 5)]
-    off = job.train_ids[~torch.isin(job.train_ids, select_best(torch.stack(scores).mean(0), worker_n, 0.5))]
+    kept = select_best(torch.stack(scores).mean(0), worker_n, 0.5, counts_N=count_kept_by_worker(stage1, 0.5))
+    off = job.train_ids[~torch.isin(job.train_ids, kept)]
     losses = []
     for removed in ([], off.tolist()):
         fleet = train_replicas(job, stage1.run.rounds, mask_samples(job.sample_weights_n, [removed]))

@@ -17,8 +17,9 @@ def test_both_shares_are_shown_and_the_last_comparison_is_the_default(tmp_path, 
     assert lines[-2:] == [f"loss curves: {folder / 'loss.png'}", f"report: {folder / 'report.html'}"]
     assert load(folder / "comparison.json") == load(folder / "comparison_if_0.95.json")
     figure = list_figures(folder)["loss"]()
-    assert figure.get_suptitle() and [axes.get_ylabel().split()[0] for axes in figure.axes] == ["test", "training"]
-    assert len(figure.legends[0].get_texts()) == 5
+    assert figure.get_suptitle()
+    assert [axes.get_ylabel().split()[0] for axes in figure.axes] == ["test", "training"] * 2  # a row for each share
+    assert len(figure.legends[0].get_texts()) == 3
     prune(tmp_path, *BY_IF, "--train_ratio", "0.2")  # it is not refused as a repetition
     assert load(folder / "comparison.json")["ratio"] == 0.2
 

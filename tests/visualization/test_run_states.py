@@ -1,4 +1,4 @@
-"""What the table of runs and the warnings say of diverged runs and of lists of samples."""
+"""Diverged runs and lists of samples, in the table of runs and in warnings."""
 
 import subprocess
 import sys

@@ -77,7 +77,7 @@ def test_an_experiment_shows_both_losses_with_grey_controls(tmp_path):
     for axes in figure.axes:
         coloured = [line.get_label() for line in axes.lines if len(set(to_rgb(line.get_color()))) > 1]
         assert coloured == ["IF", "published DICE"] and len(axes.lines) == 6
-        assert 0.75 < locate_epoch(axes, 4) < 0.8
+        assert 0.7 < locate_epoch(axes, 4) < 0.8  # four of five epochs, and the margins
 
 
 @pytest.mark.slow

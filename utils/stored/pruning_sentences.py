@@ -268,25 +268,37 @@ def _list_caveats(record: Mapping[str, Any]) -> list[str]:
         caveats.append(f"any gain comes from {name_causes(record['selection'])} together")
     if record.get("is_reweighted"):
         caveats.append(REWEIGHTED)
-    before, after, _ = _get_lengths(record)
-    if record.get("is_continued") and record["algorithm"] != "noprune":
-        if record["algorithm"] == "relabel":
-            caveats.append(LABELS_IN_WEIGHTS)
-        elif record["ratio"] < 1:
-            caveats.append(STILL_IN_WEIGHTS)
-        if record.get("over_equal_steps") is None:
-            caveats.append(ONLY_CONTINUED if _has_same_samples(record) else FURTHER_STEPS)
-    elif after < before and record["algorithm"] != "noprune":
-        caveat = "stage 2 was shorter, and that alone may explain a worse result than with all samples"
-        if record.get("over_equal_steps") is None and not record.get("models"):  # which may have its own length
-            caveat += "; remove --no-control to measure this effect too"
-        caveats.append(caveat)
+    if record["algorithm"] != "noprune":
+        caveats += _describe_continuation(record) if record.get("is_continued") else _describe_shorter_stage2(record)
     entry = get_selection_entry(get_selection(record))
     if (doubt := record.get("doubt")) and not entry.has_harm_test:  # which needs no exact ranks
         caveats.append(describe_doubt(doubt))
         if entry.reassurance:
             caveats[-1] += f"; {entry.reassurance}"
     return caveats
+
+
+def _describe_continuation(record: Mapping[str, Any]) -> list[str]:
+    """Return the caveats of a stage 2 that starts from the model of stage 1."""
+    caveats = []
+    if record["algorithm"] == "relabel":
+        caveats.append(LABELS_IN_WEIGHTS)
+    elif record["ratio"] < 1:
+        caveats.append(STILL_IN_WEIGHTS)
+    if record.get("over_equal_steps") is None:
+        caveats.append(ONLY_CONTINUED if _has_same_samples(record) else FURTHER_STEPS)
+    return caveats
+
+
+def _describe_shorter_stage2(record: Mapping[str, Any]) -> list[str]:
+    """Return the caveat of a stage 2 with fewer steps than stage 1, if it had fewer."""
+    before, after, _ = _get_lengths(record)
+    if after >= before:
+        return []
+    caveat = "stage 2 was shorter, and that alone may explain a worse result than with all samples"
+    if record.get("over_equal_steps") is None and not record.get("models"):  # which may have its own length
+        caveat += "; remove --no-control to measure this effect too"
+    return [caveat]
 
 
 def recommend_stage1(lead: Interval | None, metric: Metric, model: Path) -> str:

@@ -11,7 +11,7 @@ from torch import nn
 
 import decentralized as dl
 from decentralized import main
-from decentralized.data.readers import feature_table, image_files, text_dataset
+from decentralized.data.readers import feature_table, new_media, text_dataset
 from decentralized.networks.model_files import read_model_file, write_model_file
 from decentralized.training.measuring import model_check
 from decentralized.training.predict import open_model
@@ -62,7 +62,7 @@ def test_every_kind_of_data_is_checked_raw_where_it_has_files(tmp_path, checked,
 @pytest.mark.parametrize(
     "make, module, name",
     [
-        (store.pictures, image_files, "decode_images"), (store.table, feature_table, "decode_rows"),
+        (store.pictures, new_media, "decode_new_images"), (store.table, feature_table, "decode_rows"),
         (store.text, text_dataset, "decode_texts"), (write_reviews, text_dataset, "decode_texts"),
     ],
 )  # fmt: skip

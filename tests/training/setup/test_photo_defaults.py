@@ -10,7 +10,7 @@ import decentralized as dl
 from decentralized import main, main_pruned
 from decentralized.homogeneous.args import WalkConfig
 from decentralized.utils.args import Config
-from decentralized.utils.config import augmentation
+from decentralized.utils.config import presets
 from decentralized.utils.config.augmentation import resolve_augmentation
 from decentralized.utils.config.parser import parse
 from decentralized.utils.config.pruning_flags import PruningCommand
@@ -100,7 +100,7 @@ def test_another_network_in_stage_2_chooses_for_itself(flags, expected):
 @pytest.fixture
 def photos(tmp_path, monkeypatch):
     """Return the flags of a small run on photographs, in which three epochs are long."""
-    monkeypatch.setattr(augmentation, "FEWEST_EPOCHS_WITH_CROPS", 3)
+    monkeypatch.setattr(presets, "FEWEST_EPOCHS_WITH_CROPS", 3)
     monkeypatch.chdir(tmp_path)
     shrink_networks(monkeypatch)
     rng = np.random.default_rng(0)
