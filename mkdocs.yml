@@ -126,6 +126,7 @@ nav:
       - CONTRIBUTING.md
       - SECURITY.md
       - docs/development/design.md
+      - docs/development/execution.md
       - docs/development/extending.md
       - docs/development/formats.md
       - docs/development/testing.md
