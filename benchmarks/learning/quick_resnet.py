@@ -36,11 +36,10 @@ SEEDS = (101, 102, 103)  # which have chosen nothing
 BESIDE_CNN = {"ring": "", "skewed": "--alpha 0.1", "all": "--mode all", "cifar100": ""}
 FLIPPING = "--model resnet_quick --augment flip"  # as cnn_quick does by default
 TRAININGS = {
-    "default": f"--model resnet_quick --seed {SEEDS[0]}",
-    **{f"seed{seed}": f"{FLIPPING} --seed {seed}" for seed in SEEDS},
+    **{f"default{seed}": f"--model resnet_quick --seed {seed}" for seed in SEEDS},
     "long": f"--model resnet_quick --epochs 35 --seed {SEEDS[0]}",
     "central": f"{FLIPPING} --seed {SEEDS[0]}",
-    **{name: f"{FLIPPING} {flags} --seed {SEEDS[0]}" for name, flags in BESIDE_CNN.items() if name != "ring"},
+    **{name: f"{FLIPPING} {flags} --seed {SEEDS[0]}" for name, flags in BESIDE_CNN.items()},
     **{f"cnn_{name}": f"--model cnn_quick {flags} --seed {SEEDS[0]}" for name, flags in BESIDE_CNN.items()},
 }
 CIFAR100_IMAGES, CIFAR100_TESTS = 11_500, 2000
