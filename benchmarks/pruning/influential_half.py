@@ -87,6 +87,7 @@ SHARES = tuple(Choice(method, share) for share in (0.9, 0.7, 0.3) for method in 
 SHORTER = (Choice("if", has_half_of_steps=True), Choice(ALL, 1.0, has_half_of_steps=True))
 OF_CIFAR, OF_OTHERS = compare_with_former(0.8, 0.5), compare_with_former(0.6, 0.2)
 OF_SMALL = (*OF_OTHERS, Choice(NO_BORDER, 0.6), Choice(NO_BORDER, 0.2))
+OF_SMALL_CIFAR = (*OF_CIFAR, Choice(NO_BORDER, 0.8), Choice(NO_BORDER, 0.5))
 QUICK = "--model cnn_quick --augment flip --epochs 8"
 MLP = "--model mlp --epochs 15 --worker_weights samples"
 FASHION = f"{MLP} --dataset_name fashionmnist --image_size 14 --val_fraction 0.0033"
@@ -99,14 +100,14 @@ SETTINGS = {
     "one_person": Setting("cifar10_one_person", QUICK, OF_CIFAR),
     "pairs": Setting("cifar10_clean", f"{QUICK} --flip_labels 0.2 --flip_kind pairs", OF_CIFAR),
     "skewed": Setting("cifar10_clean", f"{QUICK} --alpha 0.1", (*OF_CIFAR, Choice(FEW_FOLDS))),
-    "memorized": Setting("cifar10_one_person", f"{QUICK} --epochs 24", OF_CIFAR, images=4000),
-    "cifar100": Setting("cifar100_clean", QUICK, OF_OTHERS, images=11_500),
+    "memorized": Setting("cifar10_one_person", f"{QUICK} --epochs 24", OF_SMALL_CIFAR, images=4000),
+    "cifar100": Setting("cifar100_clean", QUICK, OF_SMALL, images=11_500),
     "fashion_4000": Setting("fashion", f"{FASHION} --max_train 4000", OF_SMALL),
     "fashion": Setting("fashion", FASHION, OF_OTHERS),
     "digits": Setting("", MLP, OF_SMALL),
-    "churn": Setting("churn", "--label_column Churn", OF_OTHERS),
+    "churn": Setting("churn", "--label_column Churn", OF_SMALL),
     "trec": Setting(
-        "trec", "--label_column label --model hf:sentence-transformers/all-MiniLM-L6-v2 --trainable head", OF_OTHERS
+        "trec", "--label_column label --model hf:sentence-transformers/all-MiniLM-L6-v2 --trainable head", OF_SMALL
     ),
 }
 
