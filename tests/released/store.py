@@ -48,6 +48,7 @@ CENTRED = "--model mlp --flip_kind pairs --stage2_from stage1 --no-control --pru
 EARLY = "--pruning_algorithm if dice --train_ratio auto --stage2_from stage1 --stage2_epochs 2 --no-control".split()
 BATCHNORM = "--model tests/released/network.py:build --train_ratio 0.6 --no-control".split()
 CCS = "--pruning_algorithm el2n --selection ccs --train_ratio 0.2 --no-control".split()
+MIXED = "--amp --epochs 4 --pruning_algorithm if --train_ratio 0.6 --no-control".split()
 RIDGE = "--model mlp --max_train 200 --protocol ridge --class_weights balanced --stage 1".split()
 RULES = {  # of utils/formats.py
     "frozen": "SHARED_FROZEN", "smooth": "ENLARGED_WEIGHTS", "residual": "HEAD_ON_MAP",
@@ -224,6 +225,22 @@ def store_bursts(folder: Path) -> None:
     run([*command, "--check_with", f"hf:{judge}", "--wrong_labels", "relabel", "--run_name", "bursts"])
 
 
+def store_large_table(folder: Path) -> None:
+    """Prune a table of overlapping classes. It is large enough for triage to keep the influential samples."""
+    path = folder / "data" / "large.csv"
+    path.parent.mkdir(parents=True, exist_ok=True)
+    classes = np.arange(10_000) % 3
+    features = np.random.default_rng(0).normal(size=(len(classes), 3)) + 2.5 * np.eye(3)[classes]
+    with open(path, "w", newline="") as file:
+        table = csv.writer(file)
+        table.writerow(["cough", "fever", "rash", "label"])
+        table.writerows([*row, "abc"[label]] for row, label in zip(features.round(2), classes, strict=True))
+    training = "--model linear --optimizer sgd --lr 0.02 --partition iid --epochs 3".split()
+    pruning = "--pruning_algorithm if --train_ratio 0.75 --no-control".split()
+    place = ["--results_dir", str(folder), "--run_name", "influential"]
+    run(["main_pruned.py", *COMMON, *training, *pruning, "--dataset_path", str(path), *place])
+
+
 def export(folder: Path) -> list[str]:
     """Write parts with longer names as JSON: vectors, lists of labels, two annotators, and rejected labels."""
     folder.mkdir(parents=True)
@@ -291,6 +308,8 @@ def is_known(name: str) -> bool:
         return Path("training/labels/pretrained_judge.py").is_file()
     if name == "bursts":
         return Path("training/labels/similar_images.py").is_file()
+    if name in ("influential", "amp"):
+        return Path("pruning/rules/influential.py").is_file()
     if name in ("auto", "ccs"):
         return Path("pruning").is_dir()
     formats = Path("utils/formats.py")  # where the rules were until format 8
@@ -320,6 +339,7 @@ def main() -> None:
         "local": ["main.py", *SCORED, *DIGITS, "--protocol", "local"],
         "d2": ["main.py", *SCORED, *DIGITS, "--protocol", "d2", "--num_workers", "4"],
         "weighted": ["main_pruned.py", *SCORED, *DIGITS, *WEIGHTED, *AUDITED],
+        "amp": ["main_pruned.py", *COMMON, *DIGITS, *MIXED],
         "ridge": ["main_pruned.py", *COMMON, *RIDGE],
         "averaged": ["main.py", *COMMON, *DIGITS, "--num_workers", "4", "--final_average", "--max_rounds", "3"],
     }
@@ -353,6 +373,8 @@ def main() -> None:
         run(["main_pruned.py", *SCORED, *write_judged_images(data), "--dataset_path", str(data), *place, "judged"])
     if "bursts" in asked or (not asked and is_known("bursts")):
         store_bursts(folder)
+    if "influential" in asked or (not asked and is_known("influential")):
+        store_large_table(folder)
     if "objects" in asked or (not asked and is_known("objects")):
         run(["-m", "tests.released.objects", str(folder / "objects")])
     for name, command in ROOMS.items():
