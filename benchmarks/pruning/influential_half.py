@@ -1,6 +1,6 @@
 """Measure how much accuracy triage keeps with a share of the samples. The same command continues.
 
-    python -m benchmarks.pruning.influential_half --cifar FOLDER --settings all            all of CIFAR-10, for 6 hours
+    python -m benchmarks.pruning.influential_half --cifar FOLDER --settings all            all of CIFAR-10, for 9 hours
     python -m benchmarks.pruning.influential_half --cifar FOLDER --settings worst --seeds 101
 
 Settings and seeds can run side by side. Stage 2 starts anew, with the steps of stage 1 unless a row says otherwise.
