@@ -52,13 +52,14 @@ RUNS = [
     *(f"aee58c9/{name}" for name in ("auto", "ccs", "table")),
     "28be60f/checked", "28be60f/export", "c759a81/groups", "fd09e5d/groups", "fd09e5d/continued",
     *(f"a5b39e7/{name}" for name in ("centred", "judged", "groups")), "0bc5290/early", "0bc5290/bursts",
+    "9de65e4/influential", "9de65e4/amp",
 ]  # fmt: skip
 # Every run is opened, resumed and asked for predictions. These, of all kinds, are also replayed, scored and drawn.
 # Format 6 has only a run with a network of its own, and a test of its own.
 ONE_OF_EACH_FORMAT = [
     "d28febd/digits", "4877c18/sound", "974456b/text", "23af286/series", "f8c450e/frozen", "5cf48c2/table",
     "5c3ca8e/hub", "88569aa/pictures", "b07667e/ridge", "2cb8928/digits", "aee58c9/auto", "28be60f/export",
-    "c759a81/groups", "fd09e5d/continued", "a5b39e7/centred", "0bc5290/early",
+    "c759a81/groups", "fd09e5d/continued", "a5b39e7/centred", "0bc5290/early", "9de65e4/influential",
 ]  # fmt: skip
 KILLED = [name for name in RUNS if len([*(STORED / name / "stage1" / "checkpoints").iterdir()]) > 1]
 
@@ -187,6 +188,7 @@ def test_a_residual_network_is_replayed(copied, tmp_path):
     ("28be60f/checked", "stage2_relabel"), ("c759a81/groups", "stage2_kfac_auto"),
     ("fd09e5d/continued", "stage2_kfac_auto_continued"), ("a5b39e7/centred", "stage2_dice_auto_continued"),
     ("a5b39e7/judged", "stage2_relabel_by_judge"), ("0bc5290/early", "stage2_if_auto_continued_epochs2"),
+    ("9de65e4/influential", "stage2_if_0.75"),
 ])  # fmt: skip
 def test_a_pruned_run_is_replayed(copied, tmp_path, name, stage):
     run, words = copied(name)
@@ -288,6 +290,29 @@ def test_a_brief_label_check_removes_the_stored_samples(copied):
     flags = "--pruning_algorithm if --train_ratio auto --stage2_from stage1 --stage2_epochs 2 --no-control".split()
     assert main_pruned.main([*words[2:], "--stage1_dir", str(run), *flags]) == 0
     torch.testing.assert_close(rows(run / stage), rows(STORED / "0bc5290/early" / stage), rtol=0, atol=1e-5)
+
+
+@pytest.mark.slow
+def test_triage_keeps_the_stored_influential_samples(copied, capsys):
+    run, words = copied("9de65e4/influential")
+    kept = "stage2_if_0.75/kept_samples.txt"
+    for folder in ("stage2_if_0.75", "influence"):
+        shutil.rmtree(run / folder)
+    flags = "--pruning_algorithm if --train_ratio 0.75 --no-control".split()
+    assert main_pruned.main([*words[2:], "--stage1_dir", str(run), *flags]) == 0
+    assert "triage kept the most influential samples" in capsys.readouterr().out
+    now, then = (set((folder / kept).read_text().splitlines()) for folder in (run, STORED / "9de65e4/influential"))
+    assert len(now) == len(then) and len(now - then) <= 5  # rounding may swap samples at the border
+
+
+@pytest.mark.parametrize("stage", ["stage1", "stage2_if_0.6"])
+def test_a_run_in_mixed_precision_is_replayed(copied, tmp_path, monkeypatch, stage):
+    monkeypatch.setattr(torch.backends.mkldnn, "enabled", False)  # oneDNN picks its kernels by the processor
+    run, words = copied("9de65e4/amp")
+    words[1] = str(run / stage / "config.json")
+    assert main.main([*words, "--results_dir", str(tmp_path), "--run_name", "again"]) == 0
+    differences = rows(tmp_path / "again/stage1") - rows(run / stage)
+    assert differences.abs().mean() < 2e-5  # float32 is five times as far away
 
 
 def test_a_refitted_model_opens_and_predicts(copied):

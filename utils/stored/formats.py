@@ -18,7 +18,7 @@
     15 (commit fd09e5d)
     16 (commit a5b39e7)
     17 (commit 0bc5290)
-    18 (not released yet)
+    18 (commit 9de65e4)
 
 What an older version stored opens in every later one, and a run continues by the rules that it began with
 (``Execution.rules``), as does its replay. :class:`Rules` says from which format on a rule holds, and other files ask
