@@ -80,6 +80,15 @@ def test_cells_side_by_side_give_the_same_table(tmp_path, monkeypatch, capsys):
     assert (here / "table.csv").read_text() == (there / "table.csv").read_text()
 
 
+@pytest.mark.parametrize("flags, cluster", [((), "local:2"), (("--threads", "1"), None)])
+def test_given_threads_limit_the_whole_grid(tmp_path, monkeypatch, flags, cluster):
+    planned = []
+    monkeypatch.setattr(grid_plan, "count_processes", lambda needs: 2)
+    monkeypatch.setattr(grid_plan, "train_grid", lambda axes, cells: planned.extend(cells))
+    grid_plan.train_experiment(["--model", "mlp", "--lr", "0.1", "0.2", "--results_dir", str(tmp_path), *flags])
+    assert [cell.config.cluster for cell in planned] == [cluster, cluster]
+
+
 def test_cores_and_memory_limit_the_processes(monkeypatch):
     monkeypatch.setattr(grid_plan, "cores", lambda: 16)
     monkeypatch.setattr(grid_plan, "free_memory", lambda has_swap: 10e9)
