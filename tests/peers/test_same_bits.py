@@ -40,6 +40,7 @@ def test_gossip_on_a_table_with_its_defaults(tmp_path):
     assert owners[0].job.config.model == "mlp_table" and len(set(owners[0].job.step_weights_N)) == 3
 
 
+@pytest.mark.filterwarnings("ignore:the run trains .* epochs instead of 2")  # a server makes whole rounds
 @pytest.mark.filterwarnings("ignore:--protocol d2 adjusts the weights")
 @pytest.mark.slow
 @pytest.mark.ci_every(3)
