@@ -247,6 +247,7 @@ def test_test_labels_decide_no_correction(corrected, tmp_path):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("action", ["relabel", "drop"])
+@pytest.mark.filterwarnings("ignore:stage 2 trains .* epochs instead of 2")
 def test_owners_of_tables_clean_by_their_own_check(tmp_path, action):
     tables = [make_animals(k, is_confused=False) for k in range(3)]
     flipped = tables[0].query("split == 'train' and label == 'hare'").index[:12]

@@ -71,6 +71,7 @@ def test_the_command_prints_the_cause_and_records_the_origins(tmp_path, capsys):
     assert (origins["epochs"], origins["lr"]) == ("given", "default")
 
 
+@pytest.mark.filterwarnings("ignore:the model always gives the same prediction")
 def test_a_python_run_tells_the_origins(tmp_path):
     flags = {"workers": 2, "max_train": 100, "max_rounds": 1, "results_dir": tmp_path, "plots": False, "quiet": True}
     origins = dl.train("digits", model="cnn_quick", wd=0.01, **flags).origins

@@ -67,6 +67,7 @@ def boundary_rows(mode, processes):
 @pytest.mark.filterwarnings("ignore:--protocol d2 adjusts the weights")
 @pytest.mark.slow
 @pytest.mark.parametrize("processes", [1, 3])
+@pytest.mark.filterwarnings("ignore:the run trains 3 epochs instead of 2")
 def test_the_run_is_the_same_over_processes(alone, tmp_path, processes):
     if processes == 1:
         run_ranks(1, [JOBS, tmp_path])
