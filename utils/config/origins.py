@@ -9,6 +9,7 @@ from collections.abc import Mapping
 from typing import Any, NamedTuple
 
 from decentralized.utils.args import Config
+from decentralized.utils.config.augmentation import resolve_augmentation
 from decentralized.utils.config.conditions import without_effect
 from decentralized.utils.config.legacy import guess_is_default
 from decentralized.utils.config.parser import read_source
@@ -102,11 +103,10 @@ def describe_presets(config: Config, now: Situation | None) -> list[str]:
 def describe_switch(config: Config, now: Situation, preset: Preset, flags: list[str]) -> str:
     """Return which flags have switched a preset off, and the values that differ for that; empty if none does."""
     flags = [flag for flag in flags if flag in now.flags]
-    actual = now.defaults
-    forced = force_preset(now, preset).defaults
+    forced = force_preset(now, preset)
     changes = []
-    for name in forced | actual:
-        value, other = (values.get(name, getattr(now.command, name)) for values in (actual, forced))
+    for name in forced.defaults | now.defaults:
+        value, other = (resolve_default(config, situation, name) for situation in (now, forced))
         if value != other and not any(without_effect(config, {name: None})):
             changes.append(f"{name} {spell_value(name, value)} (not {spell_value(name, other)})")
     if not changes or not flags:
@@ -114,6 +114,13 @@ def describe_switch(config: Config, now: Situation, preset: Preset, flags: list[
     verb = "switch" if len(flags) > 1 else "switches"
     given = spell_list([name_flag(flag) for flag in flags])
     return f"{given} {verb} off the preset '{preset.name}': {', '.join(changes)}"
+
+
+def resolve_default(config: Config, now: Situation, name: str) -> object:
+    """Return the value that a setting has unless it is given."""
+    if name == "photo_augment":  # without a preset, it follows the network
+        return resolve_augmentation({**vars(config), name: None, **now.settings}, has_colour_images=True)
+    return now.defaults.get(name, getattr(now.command, name))
 
 
 def force_preset(now: Situation, preset: Preset) -> Situation:

@@ -52,6 +52,13 @@ def test_a_switch_that_changes_nothing_is_not_named():
     assert describe(Config, **given) == ["presets   warm-up of a ResNet"]
 
 
+def test_a_switch_names_the_augmentation_only_if_it_differs():
+    *_, same = describe(PruningCommand, dataset_name="cifar10", model="resnet_quick")
+    *_, other = describe(PruningCommand, dataset_name="cifar10", model="cnn_quick")
+    assert "epochs 10 (not 20)" in same and "augment" not in same
+    assert "photo_augment flip (not crop_flip)" in other
+
+
 def test_a_switch_names_what_follows_from_it_through_further_presets():
     *_, line = describe(Config, dataset_name="table", momentum=0.9)
     assert line.startswith("--momentum switches off the preset 'network for tables': model mlp (not mlp_table)")
