@@ -312,7 +312,7 @@ def test_a_run_in_mixed_precision_is_replayed(copied, tmp_path, monkeypatch, sta
     words[1] = str(run / stage / "config.json")
     assert main.main([*words, "--results_dir", str(tmp_path), "--run_name", "again"]) == 0
     differences = rows(tmp_path / "again/stage1") - rows(run / stage)
-    assert differences.abs().mean() < 2e-5  # float32 is five times as far away
+    assert differences.abs().mean() < 2e-5  # a replay in float32 differs by 1e-4
 
 
 def test_a_refitted_model_opens_and_predicts(copied):

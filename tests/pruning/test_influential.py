@@ -104,7 +104,7 @@ def read_kept(stage):
 @pytest.mark.parametrize(
     "flags",
     ["", "--prune_scope global", "--prune_steps 2", "--pruning_algorithm kfac", "--pruning_algorithm el2n",
-     "--epochs 12", "--protocol fedavg"],
+     "--pruning_algorithm dice", "--epochs 12", "--protocol fedavg", "--class_weights balanced"],
 )  # fmt: skip
 def test_a_command_says_that_it_has_kept_the_influential_half(tmp_path, capsys, low_border, flags):
     folder = prune(tmp_path, *FLAGS, *flags.split())
