@@ -1,14 +1,19 @@
 """The rule of triage for large data, on arrays and in commands."""
 
 import numpy as np
+import pandas as pd
 import pytest
 
 from decentralized.attribution import harm
 from decentralized.pruning.rules import influential
 from decentralized.pruning.rules.influential import Demand, Learning, choose_skipped_share, is_large, measure_sizes
+from decentralized.pruning.rules.stored_harm import load_sizes
 from decentralized.pruning.rules.triage import WRONG, Evidence, place_influential
+from decentralized.training.scoring.stage1 import open_stage1
+from decentralized.utils.config.parser import parse
+from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.stored.formats import FORMAT, Rules
-from tests.command import load, prune
+from tests.command import arguments, load, prune
 
 IDS = np.arange(240)
 NONE = np.zeros(240, bool)
@@ -98,6 +103,17 @@ def low_border(monkeypatch):
 
 def read_kept(stage):
     return (stage / "kept_samples.txt").read_text().splitlines()[1:]
+
+
+def test_a_command_keeps_larger_sizes_than_it_removes(tmp_path, low_border):
+    flags = (*FLAGS, "--epochs", "10", "--partition", "iid")  # few samples stay unlearned, and those are skipped
+    samples = pd.read_csv(prune(tmp_path, *flags) / "scores.csv")
+    stage1 = open_stage1(parse(PruningConfig, arguments(tmp_path, *flags), ""))
+    # A sample competes with the others of its class at its worker.
+    samples["size"] = np.abs(load_sizes(stage1, "if"))
+    ranks_m = samples.groupby(["worker", "label"])["size"].rank(pct=True)
+    is_kept_m = samples["kept_if_0.5"]
+    assert ranks_m[is_kept_m].mean() > ranks_m[~is_kept_m].mean() + 0.25  # 0.5 if none is skipped, 0 at random
 
 
 @pytest.mark.slow
