@@ -25,7 +25,6 @@ else:
 
 from typing import Any
 
-from decentralized.former_names import forward_names
 from decentralized.pruning.choosing.kept_samples import select_kept_samples
 from decentralized.pruning.choosing.ratio_choice import choose_ratio
 from decentralized.pruning.jobs.correcting import clean_labels
@@ -38,6 +37,7 @@ from decentralized.pruning.retraining import train_and_compare
 from decentralized.pruning.stage2.stage2_record import Origin, Stage2
 from decentralized.training.grid import has_several_values
 from decentralized.training.scoring.audit import print_flipped_labels
+from decentralized.training.scoring.method_limits import needs_training
 from decentralized.training.scoring.reliability import introduce_pruning
 from decentralized.training.scoring.score_cache import load_pruning_scores
 from decentralized.training.scoring.stage1 import open_stage1, run_stage1
@@ -68,7 +68,7 @@ def run(config: PruningConfig, has_small_share: bool = False) -> dict[str, Any]:
     check_command(config)
 
     # 1. Stage 1: train on all samples, or open that run if it is finished.
-    stage1 = open_stage1(config, introduce_pruning)
+    stage1 = open_stage1(config, introduce_pruning, is_replayed=needs_training(config))
     results = inspect_stage1(stage1)  # --audit, --sweep, --edges and --explain
     if method := config.prunes_by:  # --pruning_algorithm, by default cascade
         share, tried_shares = choose_ratio(stage1, method) if config.chooses else (config.train_ratio, None)
@@ -92,9 +92,6 @@ def run(config: PruningConfig, has_small_share: bool = False) -> dict[str, Any]:
     results |= print_flipped_labels(stage1)
     publish_run(stage1, results)
     return results
-
-
-forward_names(__name__)
 
 if __name__ == "__main__":
     leave(main())

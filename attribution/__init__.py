@@ -9,8 +9,6 @@ IF, DICE and Delete are in utils/influence.py.
     if_variants.py  the special cases of IF
     adjoint.py      one step of a run backwards, for cascade and DICE
     kfac.py         the influence function through all layers of any module, with layer_gradients.py
-    kronecker.py    its curvature, with column_moments.py; legacy.py has that of older runs
+    kronecker.py    its curvature, with column_moments.py
     harm.py         the test of which samples harm the validation set, on arrays
 """
-
-from decentralized.attribution.method import Method, Options, load_method, score, score_samples  # noqa: F401

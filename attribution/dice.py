@@ -13,9 +13,7 @@ from torch import Tensor
 from decentralized.attribution.adjoint import multiply_transposed
 from decentralized.attribution.method import Options, compute_objective
 from decentralized.attribution.trajectory import StoredTrajectory, Trajectory
-from decentralized.former_names import forward_names
 from decentralized.utils.influence import (
-    DICE,
     allow_sampling,
     centre_final_gradients,
     propagate_gradients,
@@ -82,7 +80,3 @@ def replay_states(trajectory: Trajectory, t: int, hops: int, target: str) -> tup
 def compute_direction(trajectory: Trajectory, t: int, states: list[Tensor], gradients: list[Tensor]) -> Tensor:
     """Return :func:`propagate_gradients` of given gradients. With only the last, that is ``cascade`` up to t + r."""
     return propagate_gradients(trajectory, t, states, lambda s: gradients[s].clone())
-
-
-METHOD = DICE  # its released name
-forward_names(__name__)

@@ -81,7 +81,7 @@ class Folds(NamedTuple):
 class Team:
     """Add up what all owners have. This team has one owner; real owners override each method with masked sums."""
 
-    seed: int | None = 0  # of the folds; None deals the samples in turn, as runs up to format 13 do
+    seed: int = 0  # of the folds
     most_folds: int = MOST_FOLDS
 
     def deal_folds(self, v: int) -> Folds:

@@ -86,7 +86,6 @@ def compute_influence(
     resources: Resources | None = None,
     progress: Progress = ignored,
     seed: int = 0,
-    make_sums: type[FactorSums] = FactorSums,
 ) -> Tensor:
     """Return the scores [Q, n] of the training samples, float64 on the CPU. The module must be in evaluation mode.
 
@@ -106,7 +105,7 @@ def compute_influence(
         if ticks:
             count_progress(-ticks)
         smaller = resources._replace(memory=resources.memory * parts / MEMORY_PARTS)
-        return score_in_passes(module, train, queries, weights_n, smaller, count_progress, seed, make_sums)
+        return score_in_passes(module, train, queries, weights_n, smaller, count_progress, seed)
 
     with suspend_autocast():
         return halve_until_fit(score_within, MEMORY_PARTS)
@@ -120,7 +119,6 @@ def score_in_passes(
     resources: Resources,
     progress: Progress,
     seed: int,
-    make_sums: type[FactorSums],
 ) -> Tensor:
     """Make one attempt of :func:`compute_influence`."""
     n = len(train.ids)
@@ -132,7 +130,7 @@ def score_in_passes(
         plan = plan_passes(module, queries, resources)._replace(batch_size=plan.batch_size)
 
     # 1. The curvature of each layer.
-    curvatures = fit_curvatures(module, train, weights_n, plan.batch_size, seed, progress, make_sums)
+    curvatures = fit_curvatures(module, train, weights_n, plan.batch_size, seed, progress)
     warn_of_left_out(module, curvatures)
 
     # 2. As many queries as fit into the memory share one pass over the training samples.
@@ -291,7 +289,6 @@ def fit_curvatures(
     batch_size: int,
     seed: int,
     progress: Progress = ignored,
-    make_sums: type[FactorSums] = FactorSums,
 ) -> Curvatures:
     """Return the inverse curvature of each layer, from some random samples that have a weight."""
     generator = torch.Generator().manual_seed(seed)
@@ -302,7 +299,7 @@ def fit_curvatures(
     for places_B in drawn.split(batch_size):
         for layer, gradients in read_gradients(module, projected, train.ids[places_B]):
             weights_B = send(weights_n[places_B].to(gradients.a_BGTI.dtype), gradients.a_BGTI.device)
-            sums.setdefault(layer, make_sums()).add(gradients, weights_B)
+            sums.setdefault(layer, FactorSums()).add(gradients, weights_B)
         progress(len(places_B))
     progress(min(len(weights_n), FACTOR_SAMPLES) - len(drawn))
     return {layer: factors.invert(float(weights_n[drawn].sum())) for layer, factors in sums.items()}

@@ -258,5 +258,3 @@ RANDOM_SCORES = Method(
     memory=lambda options: None,
 )
 RANDOM = dataclasses.replace(RANDOM_SCORES, title="random baseline")
-
-score, node_weights, objective = score_samples, weigh_workers, compute_objective  # their names in version 0.1

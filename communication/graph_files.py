@@ -26,11 +26,9 @@ import numpy as np
 import scipy.sparse as sp
 from numpy.lib.format import read_array_header_1_0, read_array_header_2_0, read_magic
 
-from decentralized.communication.legacy import drop_older_names, split_older_lines
 from decentralized.utils.errors import UsageError
 from decentralized.utils.files import read_bytes
 from decentralized.utils.process.progress import say_once
-from decentralized.utils.stored.formats import FORMAT, Rules
 
 SEPARATOR = re.compile(r"\s*[,;]\s*|\s+")
 EDGE_DATA = re.compile(r"(?m)[ \t]?\{[^{}\n]*\}(?=[ \r]*(#|$))")  # what networkx.write_edgelist writes behind an edge
@@ -44,20 +42,20 @@ Words = list[tuple[int, list[str]]]  # the number of each line, and its cells
 ROW_SUM_TOLERANCE = 1e-5  # weights printed with six digits pass: three times 0.333333 is off by 1e-6
 
 
-def read_topology_file(path: str | Path, num_workers: int, rules: int = FORMAT) -> tuple[sp.csr_array, bool]:
+def read_topology_file(path: str | Path, num_workers: int) -> tuple[sp.csr_array, bool]:
     """(matrix, weighted): the N x N mixing weights, or the symmetric 0/1 adjacency (its diagonal as given).
 
     Weights are nonnegative and their rows (for push-sum: columns) are rescaled to sum to 1. Raises UsageError
     for a file that cannot be read, is not square, has not ``num_workers`` workers, has negative weights
     or rows that do not sum to 1 (to 1e-5), or has 0/1 entries that are not symmetric. Whether the graph
-    is connected is for the caller to check. ``rules``: the format whose rules the run follows.
+    is connected is for the caller to check.
     """
     path = Path(path)
     is_directed = False
     if path.suffix == ".npy":
         matrix = sp.csr_array(_load_npy(path, num_workers))
     else:
-        rows, has_ends, is_directed = _read_rows(path, num_workers, rules)
+        rows, has_ends, is_directed = _read_rows(path, num_workers)
         if _has_count(path, rows, num_workers):
             rows = rows[1:]
             has_ends |= len(rows[0][1]) < min(num_workers, 4)
@@ -118,23 +116,19 @@ def _load_npy(path: Path, num_workers: int) -> np.ndarray:
     return entries.reshape(num_workers, num_workers, order="F" if fortran_order else "C")
 
 
-def _read_rows(path: Path, num_workers: int, rules: int) -> tuple[list[tuple[int, list[float]]], bool, bool]:
+def _read_rows(path: Path, num_workers: int) -> tuple[list[tuple[int, list[float]]], bool, bool]:
     """Return (line number, numbers) of every row of data, without titles and the names of rows and columns; whether
     the columns are called as the two ends of an edge; and whether these are the sender and the receiver."""
-    rows = [(number, words) for number, words in _read_words(path, rules) if any(words)]
+    rows = [(number, words) for number, words in _read_words(path) if any(words)]
     if not rows:
         raise UsageError(f"graph file {path} is empty: write an edge list ('i j' per line) or a square matrix.")
-    if not Rules(rules).has_one_table_path:
-        rows, has_ends = drop_older_names(rows)
-        return [(number, [_number(word, path, number) for word in words]) for number, words in rows], has_ends, False
     while all(words[-1] == "" for _, words in rows):  # spreadsheets save empty columns
         rows = [(number, words[:-1]) for number, words in rows]
     while all(words[0] == "" for _, words in rows):
         rows = [(number, words[1:]) for number, words in rows]
     names, rows = _take_names(path, rows, num_workers)
     plain, width = [name.lower() for name in names], len(rows[0][1])
-    known_ends = (DIRECTED_ENDS, *ENDS) if Rules(rules).has_named_senders else ENDS
-    ends = next((pair for pair in known_ends if set(pair) <= set(plain)), None)
+    ends = next((pair for pair in (DIRECTED_ENDS, *ENDS) if set(pair) <= set(plain)), None)
     if ends is not None and all(len(words) == len(names) for _, words in rows):
         weights = [k for k, name in enumerate(plain) if name and name not in ends]
         weights = [plain.index("weight")] if "weight" in plain else weights
@@ -157,7 +151,7 @@ def _take_names(path: Path, rows: Words, num_workers: int) -> tuple[list[str], W
     import pandas as pd
 
     from decentralized.data.tables.headers import find_header
-    from decentralized.data.tables.table_files import SAMPLE
+    from decentralized.data.tables.separated_text import SAMPLE
 
     def has_counts(row: int) -> bool:
         names = [name for name in rows[row][1] if name]
@@ -227,7 +221,7 @@ def _split_lines(text: str) -> Words:
     return rows
 
 
-def _read_words(path: Path, rules: int) -> list[tuple[int, list[str]]]:
+def _read_words(path: Path) -> list[tuple[int, list[str]]]:
     from decentralized.data.tables.table_files import (  # pandas, which most runs need not load
         SHEETS,
         read_table,
@@ -235,7 +229,7 @@ def _read_words(path: Path, rules: int) -> list[tuple[int, list[str]]]:
     )
 
     if path.suffix.lower() in (*SHEETS, ".parquet"):
-        table = read_table(path, rules=rules)
+        table = read_table(path)
         for note in table.notes:  # which sheet it is
             warnings.warn(f"graph file {path}: {note}", stacklevel=2)
         return list(zip(table.line_R.tolist(), table.cells.to_numpy(dtype=object).tolist(), strict=True))
@@ -243,8 +237,6 @@ def _read_words(path: Path, rules: int) -> list[tuple[int, list[str]]]:
         text, _ = text_of(path)
     except UsageError as error:
         raise UsageError(f"cannot read graph file: {error}") from error
-    if not Rules(rules).has_one_table_path:
-        return split_older_lines(text)
     try:
         return _split_lines(_keep_weights(path, text))
     except csv.Error as error:

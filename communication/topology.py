@@ -25,12 +25,7 @@ from scipy.sparse.linalg import ArpackNoConvergence, eigs
 
 from decentralized.communication.graph_files import ROW_SUM_TOLERANCE, normalize_rows
 from decentralized.communication.graph_objects import call_graph, read_graph
-from decentralized.communication.mixing_weights import (
-    Matrices,
-    make_canonical,
-    metropolis_hastings as metropolis_hastings,
-    with_own_share as with_own_share,
-)
+from decentralized.communication.mixing_weights import Matrices, make_canonical
 from decentralized.utils.errors import UsageError
 from decentralized.utils.random import numpy_rng
 from decentralized.utils.registry import TOPOLOGIES, load

@@ -11,14 +11,11 @@ from pathlib import Path
 
 from decentralized.data.cache import default_cache_dir
 from decentralized.utils.errors import UsageError
-from decentralized.utils.wording import format_bytes
 
 LIMIT_VARIABLE = "DECENTRALIZED_FEATURE_CACHE_GB"
 DEFAULT_GB = 10.0
 FEATURES = r"[0-9a-f]{64}\.safetensors"  # the name of a file of features
 DATA_SETS = r".+-[0-9a-f]{16}\.safetensors"  # the name of a file of a decoded data set
-
-format_size = format_bytes  # the released name
 
 
 @dataclass(frozen=True, order=True)

@@ -27,13 +27,7 @@ from torch import Tensor
 from decentralized.data.cache import default_cache_dir, digest_of_files, read_cache, warn_damaged, write_cache
 from decentralized.data.core.arrays import Arrays, Owners, ReadOptions
 from decentralized.data.core.given_form import Unscaled, keep_form
-from decentralized.data.core.holdout import (
-    split_validation as split_validation,
-    subset as subset,
-    validation_split as validation_split,
-)
 from decentralized.data.core.kinds import find_kind
-from decentralized.data.core.legacy import first_subset as first_subset, resize_at_whole_pixels
 from decentralized.data.core.transforms import resize
 from decentralized.data.core.user_arrays import given
 from decentralized.data.download_lock import guard_download
@@ -44,7 +38,6 @@ from decentralized.data.readers.downloads import download_published, has_md5
 from decentralized.data.readers.image_files import Reading, check_memory
 from decentralized.data.readers.published import explain_file_errors, find_folder
 from decentralized.data.tasks.classification import Classification
-from decentralized.former_names import forward_names
 from decentralized.utils.errors import MissingPackage, UsageError
 from decentralized.utils.process.notes import Note, NoteKind
 from decentralized.utils.registry import DATASETS, load, spell_dataset
@@ -239,7 +232,7 @@ def _decoded(name: str, arrays: Arrays, options: ReadOptions) -> Arrays:
             "other classes"
         )
         arrays = replace(arrays, notes=(*arrays.notes, Note(alone, NoteKind.ONE_CLASS)))
-    if arrays.pictures and not arrays.reading and options.rules.has_recorded_reading:
+    if arrays.pictures and not arrays.reading:
         arrays = replace(arrays, reading=Reading(fit=options.image_fit or "stretch", ground=255).record())
     if arrays.digest_n is not None and len(arrays.digest_n) != len(arrays.targets_n):  # a program has shortened it
         arrays = replace(arrays, digest_n=None)
@@ -252,8 +245,7 @@ def _decoded(name: str, arrays: Arrays, options: ReadOptions) -> Arrays:
     count, size = len(arrays.inputs_n) + len(arrays.test_inputs_m), options.image_size
     check_memory(count, arrays.channels, size, size)
     fit = arrays.reading.get("fit", "crop")
-    fit_images = resize if options.rules.has_one_image_fit else resize_at_whole_pixels
-    inputs_n, test_inputs_m = (fit_images(part, size, fit) for part in (arrays.inputs_n, arrays.test_inputs_m))
+    inputs_n, test_inputs_m = (resize(part, size, fit) for part in (arrays.inputs_n, arrays.test_inputs_m))
     return _note_copies(replace(arrays, inputs_n=inputs_n, test_inputs_m=test_inputs_m))
 
 
@@ -282,6 +274,3 @@ def _dataset(name: str, arrays: Arrays, fingerprint: dict[str, Any], is_unscaled
 
         mean_C, std_C = find_scaling(arrays.reading)
     return Dataset(**vars(arrays), name=name, mean_C=mean_C, std_C=std_C, fingerprint=fingerprint)
-
-
-forward_names(__name__)

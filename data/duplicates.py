@@ -11,7 +11,7 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from decentralized.data.core.arrays import Arrays, Copies as Copies
+from decentralized.data.core.arrays import Arrays, Copies
 from decentralized.data.core.digests import digest_samples
 from decentralized.data.core.file_search import listed
 from decentralized.data.core.near_copies import NEIGHBOURS, group_images

@@ -27,24 +27,22 @@ from decentralized.data.labelling.sample_list import PARTS, Kind, get_stem
 from decentralized.data.labelling.table_of_files import find_stems
 from decentralized.data.readers.audio import AUDIO
 from decentralized.data.readers.image_folders import IMAGES
-from decentralized.data.readers.legacy import has_pixel_names
 from decentralized.data.readers.media_table import find_media_columns
 from decentralized.data.readers.pixel_table import has_pixels
 from decentralized.data.readers.saved_texts import is_saved_dataset
 from decentralized.data.readers.text_files import DESCRIPTION, FILES, TABLES, is_in_words, text_column_of
-from decentralized.data.readers.time_series.series_files import is_measured
 from decentralized.data.readers.time_series.windows import POSITIONS
 from decentralized.data.tables.cell_values import numbers
 from decentralized.data.tables.earlier_runs import leave_out_runs
-from decentralized.data.tables.headers import MOSTLY, name_table
+from decentralized.data.tables.header_rows import MOSTLY
+from decentralized.data.tables.headers import name_table
 from decentralized.data.tables.nested_cells import has_nested_cells
 from decentralized.data.tables.nested_columns import unpack_cells, unpack_vectors
 from decentralized.data.tables.notation import parse_amounts
-from decentralized.data.tables.plain_numbers import remove_units
+from decentralized.data.tables.separated_text import SAMPLE
 from decentralized.data.tables.table_files import (
     FROM_PYTHON,
     RARE_SUFFIXES,
-    SAMPLE,
     SUFFIXES,
     Table,
     choose_tables,
@@ -59,7 +57,6 @@ from decentralized.data.tables.time_columns import TIME_NAMES, Timed, with_times
 from decentralized.data.tables.unread_files import FORMATS, is_data_table
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.progress import say_once
-from decentralized.utils.stored.formats import FORMAT, Rules
 
 IDX = ("train-images-idx3-ubyte.gz", "train-images-idx3-ubyte")
 PUBLISHED = {  # files or folders, one of which is there
@@ -87,9 +84,9 @@ TABLES_OF = {
 DIGITS = 0.05  # of what a line of measurements says, at least
 
 
-def recognize(path: str, text_column: str | None = None, label_column: str | None = None, rules: int = FORMAT) -> str:
+def recognize(path: str, text_column: str | None = None, label_column: str | None = None) -> str:
     """Return the data set that reads the path, and say so in a line. ``text_column`` and ``label_column``: how the user
-    calls the columns with texts and labels. ``rules``: those that the run follows. Raises UsageError where there is
+    calls the columns with texts and labels. Raises UsageError where there is
     none, or where there are several."""
     if not path:
         raise UsageError("--dataset_path is empty: give a folder or a file, or remove the flag")
@@ -100,7 +97,7 @@ def recognize(path: str, text_column: str | None = None, label_column: str | Non
         there = False
     if not there:
         raise UsageError(f"--dataset_path {path}: this file or folder does not exist: check the path")
-    found = _published(place) or _kinds(place, text_column, label_column, Rules(rules))
+    found = _published(place) or _kinds(place, text_column, label_column)
     names, what = list(found), " and ".join(dict.fromkeys(found.values()))
     if len(names) > 1:
         choice = f"{', '.join(names[:-1])} or {names[-1]}"
@@ -118,16 +115,14 @@ def _published(place: Path) -> dict[str, str]:
     return dict.fromkeys(found, "a published data set" if len(found) == 1 else "files of published data sets")
 
 
-def _kinds(place: Path, text_column: str | None, label_column: str | None, rules: Rules) -> dict[str, str]:
+def _kinds(place: Path, text_column: str | None, label_column: str | None) -> dict[str, str]:
     """Return the data sets for own files that could read these, each with what it would read. Raises UsageError
     where there are none."""
     if is_saved_dataset(place):
-        return {_find_saved_kind(place, text_column, rules): "a data set of Hugging Face datasets"}
+        return {_find_saved_kind(place, text_column): "a data set of Hugging Face datasets"}
     files = [str(place)] if place.is_file() else sorted(file for file in files_under(place) if not is_about(file))
-    if rules.has_separate_rows:
-        files, _ = leave_out_runs(place, files)
-    if rules.has_one_table_path:
-        files = _leave_out_side_files(files)
+    files, _ = leave_out_runs(place, files)
+    files = _leave_out_side_files(files)
     found = {kind: [file for file in files if _ending(file) in kind.suffixes] for kind in (IMAGES, AUDIO, FILES)}
     most = max(map(len, found.values()))
     found = {kind: own for kind, own in found.items() if own and FEW * len(own) > most}
@@ -139,7 +134,7 @@ def _kinds(place: Path, text_column: str | None, label_column: str | None, rules
     if media and os.path.lexists(place / MANIFEST):
         return _counted(media)
     tables = choose_tables(map(Path, files), {*SUFFIXES, *TABLES} - {*RARE_SUFFIXES, ".json"})
-    if rules.has_record_files and not found.keys() - {FILES} and all(suffix_of(file) == ".txt" for file in tables):
+    if not found.keys() - {FILES} and all(suffix_of(file) == ".txt" for file in tables):
         records = [file for file in map(Path, files) if suffix_of(file) in (".json", ".arrow")]
         tables += [file for file in records if file == place or is_data_table(file)]
     if found:  # beside images, say, such files may be anything
@@ -150,7 +145,7 @@ def _kinds(place: Path, text_column: str | None, label_column: str | None, rules
     errors, of_tables, deeper = [], dict[str, str](), None
     for file in tables[:MOST_TABLES]:
         try:
-            kinds = _kinds_of_table(file, stems, text_column, label_column, rules, is_alone=file == place)
+            kinds = _kinds_of_table(file, stems, text_column, label_column, is_alone=file == place)
         except UsageError as error:
             errors.append(error)
             continue
@@ -172,28 +167,28 @@ def _kinds(place: Path, text_column: str | None, label_column: str | None, rules
             raise UsageError(f"--dataset_path {place}: the tables of time series are in {deeper}: give that folder")
         raise errors[0] if errors else _unknown(place, tables, files)
     if len(found) + len(of_tables) > 1:  # a plot, say, or a list of names lies beside the data
-        labelled = {kind: own for kind, own in found.items() if _is_labelled(place, kind, rules)}
+        labelled = {kind: own for kind, own in found.items() if _is_labelled(place, kind)}
         found = labelled if labelled or of_tables else found
         if any(len(own) > FEW * len(tables) for own in labelled.values()):
             of_tables = {}
     return {**of_tables, **_counted(found)}
 
 
-def _find_saved_kind(place: Path, text_column: str | None, rules: Rules) -> str:
+def _find_saved_kind(place: Path, text_column: str | None) -> str:
     """Return the data set that reads what ``save_to_disk`` wrote: texts, unless it has images, clips or vectors."""
-    files = sorted(place.glob("**/data-*.arrow")) if rules.has_nested_cells else []
+    files = sorted(place.glob("**/data-*.arrow"))
     with contextlib.suppress(UsageError, IndexError):  # the reader of texts says what is wrong
-        return _find_nested_kind(read_table(files[0], beginning=True), text_column, rules) or "text"
+        return _find_nested_kind(read_table(files[0], beginning=True), text_column) or "text"
     return "text"
 
 
-def _find_nested_kind(table: Table, text_column: str | None, rules: Rules) -> str | None:
+def _find_nested_kind(table: Table, text_column: str | None) -> str | None:
     """Return the data set for a table whose samples are images, clips or vectors; None for others, and beside texts."""
-    if not rules.has_nested_cells or not any(has_nested_cells(column.iloc[1:]) for _, column in table.cells.items()):
+    if not any(has_nested_cells(column.iloc[1:]) for _, column in table.cells.items()):
         return None
     try:
-        named = unpack_cells(name_table(table, rules=rules), kept=_request_roles(rules).label_names)
-        texts = text_column_of(table, text_column, rules)
+        named = unpack_cells(name_table(table), kept=_request_roles().label_names)
+        texts = text_column_of(table, text_column)
     except UsageError:  # its reader says what is wrong
         return None
     if texts is not None and (text_column is not None or is_in_words(texts)):
@@ -205,10 +200,8 @@ def _find_nested_kind(table: Table, text_column: str | None, rules: Rules) -> st
 
 def _find_exported_kind(table: Table, options: ReadOptions, is_alone: bool) -> str | None:
     """Return the data set for the export of an annotation tool, whose own columns say nothing; None for others."""
-    if not options.rules.has_tool_readers:
-        return None
     try:
-        [plain], _ = read_exports([name_table(table, rules=options.rules)], options)
+        [plain], _ = read_exports([name_table(table)], options)
     except UsageError:  # its reader says what is wrong
         return None
     if plain.export is None:
@@ -280,66 +273,62 @@ def _ending(file: str) -> str:
     return os.path.splitext(file)[1].lower()
 
 
-def _is_labelled(place: Path, kind: Kind, rules: Rules) -> bool:
+def _is_labelled(place: Path, kind: Kind) -> bool:
     """Return whether files of this kind lie there as those of a data set do."""
-    rules = max(rules, Rules.before("has_labels_by_folder"))
     try:
-        return len({sample.label for sample in labelled_files(place, kind, rules).samples}) > 1
+        return len({sample.label for sample in labelled_files(place, kind).samples}) > 1
     except UsageError:
         return False
 
 
 def _kinds_of_table(
-    file: Path, stems: set[str], text_column: str | None, label_column: str | None, rules: Rules, is_alone: bool
+    file: Path, stems: set[str], text_column: str | None, label_column: str | None, is_alone: bool
 ) -> list[str]:
     """Return what a table holds: time series, texts, or rows with a column to predict. ``is_alone``: the user has
     named this file, and no folder."""
     if suffix_of(file) == ".txt" and _is_prose(file):
         return []
     with long_cells():
-        table = read_table(file, beginning=True, rules=rules)
+        table = read_table(file, beginning=True)
     if any(_names_files(column, stems) for _, column in table.cells.items()):
         return []
     if is_alone:
         refuse_as_data(table)
-    if is_alone and rules.has_record_files and text_column is None:
+    if is_alone and text_column is None:
         _refuse_list_of_files(table)
-    if exported_kind := _find_exported_kind(table, ReadOptions(text_column=text_column, rules=rules), is_alone):
+    if exported_kind := _find_exported_kind(table, ReadOptions(text_column=text_column), is_alone):
         return [exported_kind]
-    if nested_kind := _find_nested_kind(table, text_column, rules):
+    if nested_kind := _find_nested_kind(table, text_column):
         return [nested_kind]
     body = table.cells.iloc[1:].set_axis(table.cells.iloc[0], axis=1) if len(table.cells) else table.cells
-    if rules.has_one_table_path:
-        with contextlib.suppress(UsageError):  # its reader says what is wrong
-            wanted = [name for name in (text_column, label_column) if name]
-            body = name_table(table, wanted, rules=rules).cells
+    with contextlib.suppress(UsageError):  # its reader says what is wrong
+        wanted = [name for name in (text_column, label_column) if name]
+        body = name_table(table, wanted).cells
     has_numbers = is_table(file) or suffix_of(file) in RARE_SUFFIXES
     named = replace(table, cells=body.loc[:, ~body.columns.duplicated()])
-    request = _request_roles(rules, label_column)
-    if has_pixels(named, request.options) if rules.has_column_roles else has_pixel_names(body):
+    request = _request_roles(label_column)
+    if has_pixels(named, request.options):
         return ["imagefolder"]
     kinds, texts, unknown = [], None, None
     try:
-        texts = text_column_of(table, text_column, rules) if suffix_of(file) in TABLES else None
+        texts = text_column_of(table, text_column) if suffix_of(file) in TABLES else None
     except UsageError as error:
         unknown = error if text_column else None
-    columns = [column for _, column in table.cells.items()]
-    if rules.has_nested_cells:  # count lists of tokens as texts, but not other printed lists
-        columns = [column for column in columns if not has_nested_cells(column.iloc[1:])]
-        columns += [] if texts is None else [texts]
+    # Lists of tokens count as texts, but no other printed lists.
+    columns = [column for _, column in table.cells.items() if not has_nested_cells(column.iloc[1:])]
+    columns += [] if texts is None else [texts]
     has_texts = any(map(is_in_words, columns))
-    if rules.has_one_table_path:
-        if text_column is not None and texts is not None:
-            return ["text"]
-        has_texts &= texts is not None or sum(not is_in_words(column) for _, column in body.items()) <= FEW_FEATURES
-    if label_column is not None and texts is None or (not has_texts and has_numbers and _has_classes(named, rules)):
+    if text_column is not None and texts is not None:
+        return ["text"]
+    has_texts &= texts is not None or sum(not is_in_words(column) for _, column in body.items()) <= FEW_FEATURES
+    if label_column is not None and texts is None or (not has_texts and has_numbers and _has_classes(named)):
         return ["table"]
     in_words = texts is not None and is_in_words(texts)
     if has_numbers and (texts is None or text_column is None):
         with contextlib.suppress(UsageError):
-            timed = with_times(table, rules)
+            timed = with_times(table)
             if timed.dated or (_counts_steps(timed) and not in_words):
-                kinds += ["timeseries"] * _has_measurements(timed, rules)
+                kinds += ["timeseries"] * _has_measurements(timed)
     if texts is not None and (not kinds or in_words):
         kinds.append("text")
     if unknown and not kinds:
@@ -349,22 +338,20 @@ def _kinds_of_table(
     return ["table"] if not kinds and has_features else kinds
 
 
-def _has_measurements(timed: Timed, rules: Rules) -> bool:
+def _has_measurements(timed: Timed) -> bool:
     """Return whether some column beside the time has mostly numbers."""
-    if not rules.has_one_table_path:
-        return any(is_measured(column) for _, column in remove_units(timed).table.cells.items())
     columns = (parse_amounts(column) for _, column in timed.table.cells.items())
     values = (amounts.read(".", amounts.counts.unit) for amounts in columns)
     return any(np.isfinite(values_R).sum() >= max(1, np.isinf(values_R).sum()) for values_R in values)
 
 
-def _request_roles(rules: Rules, label_column: str | None = None) -> RoleRequest:
-    return RoleRequest("features", ReadOptions(label_column=label_column, rules=rules))
+def _request_roles(label_column: str | None = None) -> RoleRequest:
+    return RoleRequest("features", ReadOptions(label_column=label_column))
 
 
-def _has_classes(table: Table, rules: Rules) -> bool:
+def _has_classes(table: Table) -> bool:
     """Return whether a column that suits a label has a name that no series has, or has words."""
-    roles = decide_roles([table], _request_roles(rules))
+    roles = decide_roles([table], _request_roles())
     names = (*roles.labels, *roles.other_labels)
     if SURE_LABELS & set(map(plain_name, names)):
         return True

@@ -12,7 +12,7 @@ they are imported as `decentralized.data`, `decentralized.training`, ... The lin
 import os
 import sys
 
-from decentralized.former_names import PACKAGE, TOP_LEVEL, install_finder
+from decentralized.module_finder import PACKAGE, TOP_LEVEL, install_finder
 
 __version__ = "0.12.0"
 

@@ -24,7 +24,6 @@ import argparse
 from pathlib import Path
 
 from decentralized.flag_check import read_label_flags
-from decentralized.former_names import forward_names
 from decentralized.pruning.jobs.cleaned_run import count_suspects
 from decentralized.pruning.jobs.correcting import publish_check
 from decentralized.pruning.jobs.publishing import publish_report
@@ -90,9 +89,6 @@ def check_stage(stage: Path, asked: argparse.Namespace) -> None:
             print(f"to train again without them: python main_pruned.py {flags} --wrong_labels drop (or relabel)")
     for line in advise_judge_network(run, check):
         print(line)
-
-
-forward_names(__name__)
 
 if __name__ == "__main__":
     leave(main())

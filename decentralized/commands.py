@@ -1,5 +1,4 @@
-"""All commands in one: ``decentralized`` lists them, and ``decentralized train ...`` runs one. Also the scripts
-``decentralized-train`` and so on, which pyproject.toml names."""
+"""All commands in one: ``decentralized`` lists them, and ``decentralized train ...`` runs one."""
 
 from __future__ import annotations
 
@@ -80,30 +79,5 @@ def check_command_line(name: str) -> None:
 
 
 def load_command(name: str) -> Callable[..., int]:
-    """Return the ``main`` of a command, named as in COMMANDS or by its module."""
-    return importlib.import_module(f"decentralized.{COMMANDS[name][0]}" if name in COMMANDS else name).main
-
-
-def make_command(name: str) -> Callable[[], int]:
-    """Return a function that runs a command, named as in COMMANDS or by its module."""
-
-    def command() -> int:
-        begin_command(name)
-        return load_command(name)()
-
-    return command
-
-
-train = make_command("train")
-prune = make_command("prune")
-predict = make_command("predict")
-job = make_command("job")
-homogeneous = make_command("homogeneous")
-valuation = make_command("valuation")
-ledger = make_command("ledger")
-index = make_command("index")
-resize = make_command("resize")
-plot = make_command("plot")
-report = make_command("report")
-runs = make_command("runs")
-grid = make_command("grid")
+    """Return the ``main`` of a command."""
+    return importlib.import_module(f"decentralized.{COMMANDS[name][0]}").main

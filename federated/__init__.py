@@ -6,7 +6,7 @@ Flower. ``server.py``, with its ``nodes.py``, and ``client.py`` connect them to 
 all of it on this machine. Everything but ``exchange.py`` and ``processes.py`` needs requirements/federated.txt.
 """
 
-if __name__ == "federated":  # imported by its former name
-    from decentralized.former_names import replace_package
+if __name__ == "federated":  # python -m has imported it from the top of a checkout
+    from decentralized.module_finder import replace_package
 
     replace_package(__name__)

@@ -111,8 +111,8 @@ def _split(flags: str) -> list[str]:
 
 def execution(config: Config) -> Execution:
     """One row at a time on this machine, nothing measured: a client's process lives for one message."""
-    device, rules = str(find_device(config.device)), config.rules_in_force
-    return Execution(device, "loop", 1, bool(config.channels_last), rules=rules)
+    device = str(find_device(config.device))
+    return Execution(device, "loop", 1, bool(config.channels_last))
 
 
 def fingerprint(job: Job, worker: int) -> str:

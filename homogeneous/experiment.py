@@ -123,7 +123,7 @@ def learn_agent(config: WalkConfig, world: World, folder: Path) -> Agent | Paper
     log = MetricsLog(folder / "episodes.jsonl")  # a round is a walk
     done = log.read() if log.path.exists() else []
     events = None
-    if config.tensorboard:
+    if "tensorboard" in config.log:
         from torch.utils.tensorboard import SummaryWriter
 
         events = SummaryWriter(folder / "tensorboard")

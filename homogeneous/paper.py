@@ -31,12 +31,6 @@ import numpy as np
 import torch
 from torch import Tensor, nn
 
-from decentralized.homogeneous.paper_nodes import (
-    MAIN as MAIN,
-    OTHERS as OTHERS,
-    main_class_shards as main_class_shards,
-    paper_job as paper_job,
-)
 from decentralized.homogeneous.world import Rules, Walking, World
 from decentralized.networks.architectures.states import load_state
 from decentralized.utils.errors import UsageError

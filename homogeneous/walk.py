@@ -73,7 +73,6 @@ class Walks:
         if job.engine.batched:
             layout = RowLayout(job.model, align=GPU_ALIGNMENT)
             self.engine = Engine(job.model, layout, job.engine.name, job.engine.threads, job.engine.autocast)
-            self.engine.has_cast_cache = job.engine.has_cast_cache
         self.fleet = WalkingFleet(
             self.engine,
             torch.zeros(self.engine.layout.D, dtype=job.initial_ND.dtype, device=job.initial_ND.device),

@@ -7,7 +7,7 @@ payment/     who is paid what, on which chain, and why that can be checked
 contracts/   the contracts, in Vyper
 """
 
-if __name__ == "ledger":  # imported by its former name
-    from decentralized.former_names import replace_package
+if __name__ == "ledger":  # python -m has imported it from the top of a checkout
+    from decentralized.module_finder import replace_package
 
     replace_package(__name__)

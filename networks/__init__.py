@@ -15,7 +15,7 @@ import inspect
 from collections.abc import Collection, Mapping, Sequence
 from contextlib import ExitStack
 from pathlib import Path
-from typing import Any
+from typing import Any, Literal
 
 import torch
 from torch import Tensor, nn
@@ -24,7 +24,6 @@ from torch.nn.parameter import is_lazy
 from decentralized.networks.architectures.states import load_state
 from decentralized.networks.architectures.torchvision_models import initialize_resnet, zero_residual_branches
 from decentralized.networks.fine_tuning import (
-    HAVE_TWO_STEMS,
     RESNETS,
     Adaptation,
     adapt_network,
@@ -33,17 +32,15 @@ from decentralized.networks.fine_tuning import (
 )
 from decentralized.networks.frozen_parts import fix_evaluating_layers, fix_statistics, share_frozen_parts
 from decentralized.networks.kernels import guard_narrow_strided_layers
-from decentralized.networks.legacy import FollowStem, initialize_as_pytorch as initialize_as_pytorch
 from decentralized.networks.model_files import read_model_file, write_model_file
 from decentralized.networks.own_forms import EMBEDDINGS, arrange_inputs, check_one_input, complete_outputs, restore_form
 from decentralized.networks.own_outputs import select_logits
-from decentralized.networks.pretrained import PRETRAINED, is_counter, load_pretrained
+from decentralized.networks.pretrained import is_counter, load_pretrained
 from decentralized.networks.randomness import seed_global_generators
 from decentralized.networks.trial_pass import find_head as find_head
 from decentralized.utils.config.data_flags import SMALLEST_IMAGE
 from decentralized.utils.errors import UsageError, in_short
-from decentralized.utils.registry import NETWORKS, is_of_user, load
-from decentralized.utils.stored.formats import FORMAT, Rules, resolve_network
+from decentralized.utils.registry import NETWORKS, PRETRAINED, is_of_user, load
 from decentralized.utils.user_code import choose_options, is_own, list_network_options, short
 
 SHOWN_LAYERS = 24  # of a network that lacks the one that was asked for
@@ -56,8 +53,7 @@ def load_model(
     pretrained: bool = False,
     seed: int | None = None,
     sizes: Mapping[str, int] | None = None,
-    smooth: bool = False,
-    rules: int = FORMAT,
+    smooth: bool | Literal["partly"] = False,
     form: Mapping[str, Any] | None = None,
     options: Mapping[str, Any] | None = None,
     adaptation: Adaptation | None = None,
@@ -65,7 +61,7 @@ def load_model(
 ) -> nn.Module:
     """A network on the CPU: a fresh one by its name in ``NETWORKS``, or a trained one by its file.
 
-    A ``name`` that ends in ``.safetensors`` is a file of :func:`save_model`: see :func:`load_trained`
+    A ``name`` that ends in ``.safetensors`` is a file of :func:`save_model`: see :func:`read_trained`
     (``num_outputs`` and ``input_shape`` may be left out, and must fit where they are given).
 
     With a ``seed`` the initialization is a pure function of it, and the global generators are neither
@@ -75,10 +71,10 @@ def load_model(
     the network loads where it has an argument ``pretrained``. See :mod:`networks.pretrained`.
 
     ``sizes``: further arguments of the function that builds it, by name; others are left out. ``smooth``: replace ReLU
-    and max-pooling (:func:`networks.architectures.smooth.smooth_layers`). ``rules``: build the network as this format
-    did. ``form``: of inputs that it gets as a program gave them (:mod:`networks.own_forms`). ``options``: of
-    ``--option``; a user's function gets those that it declares. ``adaptation``: of a published network
-    (:mod:`networks.fine_tuning`); by default a pretrained one gets only its published first layer.
+    and max-pooling (:func:`networks.architectures.smooth.smooth_layers`). ``form``: of inputs that it gets as a
+    program gave them (:mod:`networks.own_forms`). ``options``: of ``--option``; a user's function gets those that it
+    declares. ``adaptation``: of a published network (:mod:`networks.fine_tuning`); by default a pretrained one gets
+    only its published first layer.
     ``is_from_scratch``: false where the caller will load weights, or freeze some.
 
     Raises UsageError: unknown name, impossible shape, weights that cannot be had, a damaged file.
@@ -95,7 +91,7 @@ def load_model(
             )
         return model
 
-    build = load(NETWORKS, resolve_network(str(name), rules), "model")
+    build = load(NETWORKS, str(name), "model")
     if num_outputs is None or input_shape is None:
         raise UsageError(f"network '{name}' needs num_outputs and input_shape.")
     takes = getattr(build, "takes", "anything" if is_own(name) else "pictures")
@@ -127,47 +123,40 @@ def load_model(
             f"there are no pretrained weights for '{name}': remove --pretrained, or choose from: "
             f"{', '.join(PRETRAINED)}, torchvision:NAME, timm:NAME, hf:NAME."
         )
-    if str(name).startswith(("hf:", "timm:")):
-        sizes |= {"rules": rules}
-    takes_both_stems = adaptation is None and name in HAVE_TWO_STEMS and not smooth
     if adaptation is None:
-        adaptation = keep_published_stem(str(name)) if pretrained and Rules(rules).has_fine_tuning else {}
+        adaptation = keep_published_stem(str(name)) if pretrained else {}
     with ExitStack() as stack:
         stack.enter_context(torch.device("cpu"))
         if seed is not None:
             stack.enter_context(torch.random.fork_rng(devices=[]))
             torch.default_generator.manual_seed(seed)  # torch.manual_seed would reseed the GPUs as well
-            if Rules(rules).has_seeded_builders:
-                stack.enter_context(seed_global_generators(seed))
+            stack.enter_context(seed_global_generators(seed))
         create = build if form is None else getattr(build, "build_bare", build)
         model = create(num_outputs, choose_built_shape(shape, adaptation), **sizes, **by_itself)
         if not isinstance(model, nn.Module):
             raise UsageError(f"{name} returns a {type(model).__name__}: it must return the network, an nn.Module.")
         if name in RESNETS and not pretrained:
             is_plain = not smooth and not is_of_user(NETWORKS, str(name))  # smooth layers want weights that move little
-            if is_from_scratch and is_plain and Rules(rules).has_quick_resnets:
+            if is_from_scratch and is_plain:
                 initialize_resnet(model)
-            elif Rules(rules).has_gentle_start:
+            else:
                 zero_residual_branches(model)
         check_one_input(str(name), model)
         if next(model.parameters(), None) is None:
             raise UsageError(f"{name} has no parameters, so there is nothing to train: end it with an nn.Linear.")
-        if Rules(rules).has_fixed_statistics and is_of_user(NETWORKS, str(name)):
+        if is_of_user(NETWORKS, str(name)):
             fix_evaluating_layers(model)
         whole = model if form is None else restore_form(model, form)
         if any(is_lazy(tensor) for tensor in model.parameters()):
             give_sizes(name, whole, shape if form is None else input_shape)
     if pretrained and published:
-        load_pretrained(model, published, find_head(model)[0], rules)
+        load_pretrained(model, published, find_head(model)[0])
     adapt_network(model, num_outputs, adaptation)
-    if Rules(rules).has_safe_layout:
-        guard_narrow_strided_layers(model)
-    if takes_both_stems:
-        model.register_load_state_dict_pre_hook(FollowStem(has_pool=max(shape[1:]) > 32))
+    guard_narrow_strided_layers(model)
     if smooth:
         from decentralized.networks.architectures.smooth import smooth_layers
 
-        smooth_layers(model, rules)
+        smooth_layers(model, is_partial=smooth == "partly")
     if form is None and len(shape) > len(input_shape):
         whole = SequenceAsPicture(model)
     if is_own(name) or callable(NETWORKS.get(str(name))):
@@ -257,32 +246,19 @@ def _layer(model: nn.Module, name: str) -> nn.Module:
     return layers[name]
 
 
-def model_metadata(name: str, num_outputs: int, input_shape: Sequence[int], **notes: Any) -> dict[str, Any]:
-    """What a file must say for :func:`load_trained` to rebuild the network; ``notes`` (JSON-able) ride along."""
-    return notes | {"model": name, "num_outputs": num_outputs, "input_shape": list(input_shape)}
-
-
 def save_model(
     model_state: Mapping[str, Tensor], path: str | Path, metadata: Mapping[str, Any], frozen: Collection[str] = ()
 ) -> None:
     """Write a ``state_dict`` as one safetensors file, atomically, in canonical layout.
 
-    ``metadata`` comes from :func:`model_metadata` and is kept as JSON under one key: safetensors writes several
+    ``metadata`` (networks/model_files.py) is kept as JSON under one key: safetensors writes several
     keys in random order, and equal models should be equal files. Integer counters may be left out of the state.
     ``frozen``: tensors that are left to stage 1 of the run, where that has the same.
     """
     missing = {"model", "num_outputs", "input_shape"} - set(metadata)
     if missing:
-        raise ValueError(f"metadata lacks {sorted(missing)}: build it with model_metadata()")
+        raise ValueError(f"metadata lacks {sorted(missing)}")
     write_model_file(Path(path), model_state, metadata, frozen)
-
-
-def load_trained(path: str | Path) -> nn.Module:
-    """The network of a :func:`save_model` file, on the CPU and in eval mode.
-
-    Nothing is unpickled. Raises UsageError if the file is missing, damaged or of another format.
-    """
-    return read_trained(path)[0]
 
 
 class SequenceAsPicture(nn.Module):
@@ -332,7 +308,10 @@ def _taken_shape(name: str, takes: str, num_outputs: int, shape: tuple[int, ...]
 
 def read_trained(path: str | Path) -> tuple[nn.Module, dict[str, Any]]:
     """The network of a :func:`save_model` file in eval mode, and what the file says of it (``num_outputs``,
-    ``input_shape`` and the notes that were given). Raises UsageError as :func:`load_trained` does."""
+    ``input_shape`` and the notes that were given).
+
+    Nothing is unpickled. Raises UsageError if the file is missing, damaged or of a newer format.
+    """
     state, metadata = read_model_file(Path(path))
     name, model = metadata["model"], build_from_blueprint(metadata, metadata["num_outputs"], metadata["input_shape"])
     beside = {key: buffer for key, buffer in model.named_buffers() if key in state and key not in model.state_dict()}
@@ -351,8 +330,8 @@ def read_trained(path: str | Path) -> tuple[nn.Module, dict[str, Any]]:
 
 def build_from_blueprint(blueprint: Mapping[str, Any], num_outputs: int, input_shape: Sequence[int]) -> nn.Module:
     """Return the network that a model file describes (:mod:`networks.model_files`), without its trained weights."""
-    start, sizes, smooth = blueprint.get("start", 0), blueprint.get("sizes"), bool(blueprint.get("smooth_layers"))
-    shape, rules = tuple(blueprint.get("built_for", input_shape)), blueprint["rules"]
+    start, sizes, smooth = blueprint.get("start", 0), blueprint.get("sizes"), blueprint.get("smooth_layers", False)
+    shape = tuple(blueprint.get("built_for", input_shape))
     form = blueprint.get("form")
     if "hub" in blueprint:
         from decentralized.networks.architectures.hugging_face import rebuild_network
@@ -360,11 +339,11 @@ def build_from_blueprint(blueprint: Mapping[str, Any], num_outputs: int, input_s
 
         model = rebuild_network(blueprint["hub"], num_outputs, shape)
         if smooth:
-            smooth_layers(model, rules)
+            smooth_layers(model, is_partial=smooth == "partly")
         model = model if form is None else restore_form(model, form)
     else:
         model = load_model(
-            blueprint["model"], num_outputs, shape, seed=start, sizes=sizes, smooth=smooth, rules=rules, form=form,
+            blueprint["model"], num_outputs, shape, seed=start, sizes=sizes, smooth=smooth, form=form,
             options=blueprint.get("options"), adaptation=blueprint.get("adaptation"),
         )  # fmt: skip
     fix_statistics(model, blueprint.get("fixed_statistics", ()))
@@ -382,7 +361,7 @@ def build_from_blueprint(blueprint: Mapping[str, Any], num_outputs: int, input_s
     return share_frozen_parts(model) if blueprint.get("shares_frozen") else model
 
 
-if __name__ == "networks":  # imported by its former name
-    from decentralized.former_names import replace_package
+if __name__ == "networks":  # python -m has imported it from the top of a checkout
+    from decentralized.module_finder import replace_package
 
     replace_package(__name__)

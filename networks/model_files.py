@@ -2,10 +2,11 @@
 
 The metadata have a blueprint, by which :func:`networks.build_from_blueprint` builds the network:
 
-    model, rules    its name, and the format that says what the name means
+    model           its name
     sizes, start    further arguments of the function that builds it, and its seed
     options         those of --option that the function takes
-    smooth_layers, lora_rank, shares_frozen
+    smooth_layers   true, or 'partly' (networks/architectures/smooth.py)
+    lora_rank, shares_frozen
     hub             of ``hf:`` networks: their configuration, which replaces the hub
     built_for       the shape of the samples that it was made for, where it was then trained on others
     frozen, head    the parameters that are not trained, and its last layer, where the rest does not say so
@@ -25,7 +26,7 @@ from typing import Any
 
 from torch import Tensor
 
-from decentralized.networks.legacy import note_reset_head, read_description
+from decentralized.networks.model_upgrade import parse_metadata, upgrade_model
 from decentralized.utils.digest import digest_json, digest_tensors
 from decentralized.utils.errors import UsageError
 from decentralized.utils.stored.folder_reader import RunFolder
@@ -33,7 +34,7 @@ from decentralized.utils.stored.formats import FORMAT, check_format
 from decentralized.utils.stored.tensor_files import SHARED, read_tensor_file, write_tensor_file
 
 BLUEPRINT = """
-    model rules sizes options start smooth_layers lora_rank shares_frozen hub built_for frozen head form
+    model sizes options start smooth_layers lora_rank shares_frozen hub built_for frozen head form
     adaptation fixed_statistics
 """.split()
 
@@ -71,16 +72,15 @@ def read_model_file(path: Path) -> tuple[dict[str, Tensor], dict[str, Any]]:
     except (ValueError, OSError) as error:
         raise UsageError(f"{path} is damaged or not a safetensors file: write it again or use another.") from error
     try:
-        metadata = read_description(said)
+        metadata = parse_metadata(said)
         check_format(path, metadata)
         plain = {"model": str(metadata["model"]), "num_outputs": int(metadata["num_outputs"])}
-        rules = int(metadata.get("rules", metadata.get("format", 1)))  # a resumed run keeps its older rules
-        plain |= {"rules": rules, "input_shape": tuple(int(size) for size in metadata["input_shape"])}
+        plain["input_shape"] = tuple(int(size) for size in metadata["input_shape"])
     except UsageError:
         raise
     except (AttributeError, KeyError, TypeError, ValueError) as error:
         raise UsageError(
-            f"{path} does not contain the name of its network: save it with networks.save_model."
+            f"{path} does not contain the name of its network: give the model.safetensors of a run."
         ) from error
     if "digest" in metadata and metadata["digest"] != digest_content(state, metadata):  # older versions wrote none
         raise UsageError(f"{path} is damaged (its checksum does not match): write it again or use another.")
@@ -93,18 +93,18 @@ def read_model_file(path: Path) -> tuple[dict[str, Tensor], dict[str, Any]]:
                 "another one: copy the whole folder of the run, or export the model from there."
             )
         state |= frozen
-    return state, note_reset_head(path, metadata | plain)
+    return state, upgrade_model(path, metadata | plain)
 
 
 def read_metadata(path: Path) -> dict[str, Any] | None:
     """Return the metadata of a model file without its tensors; None of any other file."""
     try:
-        metadata = read_description(read_tensor_file(path, lambda _: False)[1])
+        metadata = parse_metadata(read_tensor_file(path, lambda _: False)[1])
     except (OSError, TypeError, ValueError):
         return None
     if "model" not in metadata or not metadata["input_shape"]:
         return None
-    return note_reset_head(path, {"rules": metadata.get("format", 1), **metadata})
+    return upgrade_model(path, metadata)
 
 
 def digest_content(tensors: Mapping[str, Tensor], metadata: Mapping[str, Any]) -> str:

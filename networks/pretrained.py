@@ -16,8 +16,6 @@ from torch import Tensor, nn
 from decentralized.networks.architectures.hub_weights import digest_published
 from decentralized.networks.architectures.states import load_state, update_names
 from decentralized.utils.errors import UsageError
-from decentralized.utils.registry import PRETRAINED as PRETRAINED  # released programs import it from here
-from decentralized.utils.stored.formats import FORMAT, Rules
 
 UNWRITABLE = (errno.EROFS, errno.ENOSPC, errno.ENOTDIR)
 # Their weights expect pixels from -1 to 1. torchvision rescales within the network, but only if it loads them itself.
@@ -42,7 +40,7 @@ def fit_channels(weights: dict[str, Tensor], model: nn.Module) -> None:
         weights[f"{name}.weight"] = weight.sum(1, keepdim=True).repeat(1, stem.in_channels, 1, 1) / stem.in_channels
 
 
-def load_pretrained(model: Any, torchvision_name: str, head_name: str, rules: int = FORMAT) -> None:
+def load_pretrained(model: Any, torchvision_name: str, head_name: str) -> None:
     """Copy torchvision's default ImageNet weights into ``model``, all but the head and an unlike stem."""
     from decentralized.utils.torchvision_shim import torchvision
 
@@ -67,8 +65,7 @@ def load_pretrained(model: Any, torchvision_name: str, head_name: str, rules: in
 
     weights = update_names(weights, model)
     stem_name, stem = find_stem(model)
-    if Rules(rules).has_fine_tuning:
-        fit_channels(weights, model)
+    fit_channels(weights, model)
     fitting = {
         key: weights[key]
         for key, value in model.state_dict().items()
@@ -91,9 +88,8 @@ def load_pretrained(model: Any, torchvision_name: str, head_name: str, rules: in
     if f"{stem_name}.weight" in fitting:  # else nothing that was loaded sees pixels: the data's own mean
         expected = published.transforms()
         model.pixels = tuple(expected.mean), tuple(expected.std)
-        if torchvision_name in INCEPTIONS and Rules(rules).has_inception_pixels:
+        if torchvision_name in INCEPTIONS:
             model.pixels = (0.5, 0.5, 0.5), (0.5, 0.5, 0.5)
         if stem.in_channels != len(expected.mean):
             model.pixels = tuple((sum(values) / len(values),) * stem.in_channels for values in model.pixels)
-    if Rules(rules).has_published_use:
-        model.published = {"revision": None, "digest": digest_published(fitting, getattr(model, "pixels", None))}
+    model.published = {"revision": None, "digest": digest_published(fitting, getattr(model, "pixels", None))}

@@ -19,7 +19,7 @@ from decentralized.networks.architectures.states import load_state
 from decentralized.networks.fine_tuning import HEAD
 from decentralized.networks.model_files import read_metadata, read_model_file
 from decentralized.networks.pretrained import is_counter
-from decentralized.utils.errors import UsageError, name_flag
+from decentralized.utils.errors import UsageError
 from decentralized.utils.process.progress import say_once
 
 WITHIN = ("state_dict", "model_state_dict", "model", "module")  # where training scripts put it in a checkpoint
@@ -29,12 +29,6 @@ WRAPPER = "network."  # what a module of this project calls the one within it
 COMPILED = "_orig_mod."  # and what torch.compile calls it
 BASE_LAYER, LORA_A, LORA_B = ".base_layer.", ".lora_A.default.weight", ".lora_B.default.weight"  # as peft has them
 LORA_SCALE = 2  # lora_alpha / rank: networks/lora.py
-
-
-def start_from(model: nn.Module, path: str | Path) -> list[str]:
-    """Give the network what a file holds in the shapes that it has; returns the names of the tensors that stay as they
-    were. Raises :class:`UsageError` where the file is no ``state_dict``, or has nothing of this network."""
-    return copy_weights(model, read_state(Path(path)), f"{name_flag('weights')} {path}")[0]
 
 
 def copy_weights(

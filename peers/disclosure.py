@@ -23,9 +23,9 @@ from decentralized.peers.learning.team_job import TeamJob
 from decentralized.peers.links.routes import Routes
 from decentralized.peers.team_file import Team
 from decentralized.training.protocols import RoundPlan, load_protocol
+from decentralized.training.run_start import describe_job
 from decentralized.training.storage.checkpoint import KEEP, count_bytes, snapshot_interval
 from decentralized.training.storage.kept_models import STATES
-from decentralized.training.trainer import describe_job
 from decentralized.utils.args import Config
 from decentralized.utils.errors import UsageError, show_text
 from decentralized.utils.wording import count_noun, format_bytes
@@ -147,8 +147,7 @@ def list_open_items(own: OwnSamples, team: Team) -> list[str]:
     """Return what all other owners can read."""
     task = own.arrays.task
     items = ["how many samples you have, their shape, and your version"]
-    if own.config.rules_in_force.has_checked_teams:
-        items.append("your version of PyTorch, the defaults of flags, and checksums of your first and final network")
+    items.append("your version of PyTorch, the defaults of flags, and checksums of your first and final network")
     if task.kind == "regression":
         items.append("the unit in which your labels are written, if any")
     if team.terms.classes is None:
@@ -163,7 +162,7 @@ def list_open_items(own: OwnSamples, team: Team) -> list[str]:
         for name, categories in list_own_categories(own.table).values.items():
             if categories:
                 items.append(f"categories of {name} that you have {often}: {listed(categories, most=SHOWN)}")
-    if own.config.rules_in_force.has_small_owners and list_guesses(own).samples < SHORT:
+    if list_guesses(own).samples < SHORT:
         items.append(
             "since you have few samples, also the classes and frequent categories of any label or column that larger "
             "owners read as categories"
@@ -178,12 +177,11 @@ def list_masked_items(config: Config, own: OwnSamples, team: Team) -> list[str]:
     items = []
     if own.table is not None:
         items.append("counts of categories and histograms of numbers")
-        if config.rules_in_force.has_no_owner_names:
-            items.append("whether each column varies")
+        items.append("whether each column varies")
     elif own.arrays.pictures:
         items.append("histograms of pixels")
     items.append("the result on your test samples")
-    if own.arrays.task.one_class and config.rules_in_force.has_small_owners:
+    if own.arrays.task.one_class:
         items.append("how many held-out samples of each class you have, and how many of them the model recognizes")
     if config.class_weights:
         items.append("counts of classes")
@@ -194,7 +192,7 @@ def list_masked_items(config: Config, own: OwnSamples, team: Team) -> list[str]:
     if not load_protocol(config).has_steps:
         items.append("the sums that ridge regression needs")
     if team.terms.has_scores:
-        norms = "the norms of that gradient and" if config.rules_in_force.has_fine_sums else "the norm"
+        norms = "the norms of that gradient and"
         items.append(f"with 'score', your validation loss, its gradient, and {norms} of your scores")
     return items
 

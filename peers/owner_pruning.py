@@ -17,7 +17,6 @@ from typing import TypeVar
 import numpy as np
 from torch import Tensor
 
-from decentralized.former_names import accept_keyword, forward_names
 from decentralized.peers import disclosure
 from decentralized.peers.exchange.masks import TENSORS
 from decentralized.peers.exchange.pools import LinkedPool, TeamRefusal
@@ -226,7 +225,6 @@ def run_pruning(owner: OwnerRun, pruning: Pruning, requests: Mapping[int, Reques
     write_record(folder / VERDICT, dataclasses.replace(verdict, pruning=pruning))
 
 
-@accept_keyword(judges="validation")
 def announce_pruning(pruning: Pruning, validation: Validation, pool: LinkedPool) -> None:
     """Say what will be sent. Raise TeamRefusal where the validation samples are too few for the test of harm."""
     if pruning.share == AUTO and not pruning.is_cleaning and not validation.folds:
@@ -244,7 +242,6 @@ def announce_pruning(pruning: Pruning, validation: Validation, pool: LinkedPool)
         say("\n".join(disclosure.describe_judge_sums(len(pool.names))))
 
 
-@accept_keyword(judges="validation")
 def check_labels(
     owner: OwnerRun, judge: Judge | None, stage1: Trainer, model_1D: Tensor, validation: Validation
 ) -> SampleRecord:
@@ -290,7 +287,6 @@ def count_labels(job: TeamJob, selection: Selection, pool: LinkedPool) -> tuple[
     return corrected, lines
 
 
-@accept_keyword(judges="validation")
 def score_by_cascade(
     owner: OwnerRun, validation: Validation, requests: Mapping[int, Request], folder: Path
 ) -> np.ndarray:
@@ -305,7 +301,6 @@ def score_by_cascade(
     return scores_n[owner.job.train_ids].numpy()
 
 
-@accept_keyword(judges="validation")
 def list_caveats(owner: OwnerRun, validation: Validation) -> list[str]:
     """Return which labels have decided the scores, and what weakens the selection or the verdict."""
     lines = [describe_validation(validation, owner.team.names)]
@@ -364,6 +359,3 @@ def write_record(path: Path, record: Selection | Verdict) -> None:
 def read_record(path: Path, kind: type[R]) -> R:
     """Read what :func:`write_record` has written. Raise UsageError where it is damaged."""
     return Record(path, read_json(path)).convert(kind)
-
-
-forward_names(__name__)

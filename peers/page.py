@@ -9,7 +9,6 @@ from typing import Any
 import numpy as np
 
 from decentralized.peers.agreement.slips import WARNING
-from decentralized.peers.learning.legacy import find_slips
 from decentralized.peers.learning.own_results import digest_model
 from decentralized.peers.owner_folder import read_warnings
 from decentralized.peers.pruning.stored_prunings import list_pruning_headlines, list_pruning_parts, summarize_prunings

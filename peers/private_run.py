@@ -46,7 +46,7 @@ from decentralized.peers.private.noisy_scaling import Scaling, measure_features,
 from decentralized.peers.private.private_pool import OwnerPool, Persons, PrivatePool, SimulatedPool
 from decentralized.peers.private.private_samples import PrivateSamples, SampleForm, describe_form, read_private_samples
 from decentralized.peers.private.public_job import apply_scaling, build_public_job, make_row, write_public_model
-from decentralized.peers.team_file import Team, configure_owner, describe_team, get_privacy as get_privacy
+from decentralized.peers.team_file import Team, configure_owner, describe_team, get_privacy
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.measuring.final_result import add_simple_models
 from decentralized.utils.args import Config

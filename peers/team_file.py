@@ -30,7 +30,7 @@ from decentralized.utils.files import parse_json, read_bytes, replaced
 from decentralized.utils.process.shell_words import join_words
 from decentralized.utils.registry import NEIGHBOURS
 from decentralized.utils.stored.checked_json import Positive, Record
-from decentralized.utils.stored.formats import FORMAT, Rules, check_format
+from decentralized.utils.stored.formats import FORMAT, check_format
 from decentralized.utils.user_code import allow, file_of, is_own, short
 
 MOST_OWNERS = 64
@@ -414,8 +414,6 @@ def check_terms(terms: Terms) -> None:
 def check_masked_rounds(terms: Terms, owners: int) -> None:
     """Raise UsageError unless every round of a team with --secure_aggregation or --epsilon is a sum over all owners."""
     flag = "--epsilon" if terms.privacy else "--secure_aggregation"
-    if not Rules(terms.format).has_masked_rounds:
-        raise UsageError(f"a team file of format {terms.format} cannot have {flag}: make it again.")
     if terms.skip_after is not None:
         raise UsageError(f"{flag} does not allow --skip_after: {NEEDS_ALL_OWNERS}.")
     if terms.privacy:

@@ -9,7 +9,6 @@ import contextlib
 from collections.abc import Iterator
 from typing import Any, NamedTuple
 
-from decentralized.former_names import forward_names
 from decentralized.pruning.outputs.removal_reasons import remember_changes
 from decentralized.pruning.stage2.continuation import suggest_continuing
 from decentralized.pruning.stage2.placed_plan import Plans, TrainingPlan, resolve_plan, resolve_plans
@@ -94,6 +93,3 @@ def explain_refusal(control: str) -> Iterator[None]:
         yield
     except UsageError as error:
         raise UsageError(f"{error} (This is the run {control}; --no-control omits it.)") from error
-
-
-forward_names(__name__)

@@ -126,7 +126,7 @@ def pytest_runtest_protocol(item):
             name = "decentralized.training.measuring.final_result.predict_by_simple_models"
             patch.setattr(name, lambda *_, quiet, budget: {})
         if not item.get_closest_marker("personal_models"):
-            patch.setattr("decentralized.training.personal.all_owners.is_made_unasked", lambda _: False)
+            patch.setattr("decentralized.training.personal.all_owners.MADE_UNASKED", False)
         if not item.get_closest_marker("pixels") and not item.get_closest_marker("browser"):
             patch.setattr("matplotlib.figure.Figure.savefig", save_blank_picture)
             patch.setattr("decentralized.visualization.drawing.style.write_png", save_blank_picture)

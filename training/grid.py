@@ -42,7 +42,6 @@ from decentralized.utils.config.conditions import (
 )
 from decentralized.utils.config.fields import flag, marked, read_type_hints, where
 from decentralized.utils.config.from_record import absolute
-from decentralized.utils.config.legacy import rules_begun
 from decentralized.utils.config.origins import remember_flags
 from decentralized.utils.config.parser import make_parser, parse, read_flags
 from decentralized.utils.config.preset_conditions import ProvisionalName
@@ -58,7 +57,6 @@ from decentralized.utils.process.progress import bar, within
 from decentralized.utils.process.shell_words import join_words
 from decentralized.utils.registry import PICTURES, load
 from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.formats import FORMAT
 from decentralized.utils.user_code import format_options, parse_options
 
 LONGEST_FOLDER = 40  # characters: Windows allows 260 for a whole path
@@ -161,17 +159,13 @@ def list_cells(argv: Sequence[str], kind: type[Config]) -> tuple[dict[str, list[
 
 
 def place_cells(cells: Sequence[Cell], grid_name: str) -> list[Cell]:
-    """Give each cell its folder, below ``--run_name`` or this name. One that an older version began keeps its rules."""
+    """Give each cell its folder, below ``--run_name`` or this name."""
     placed = []
     for cell in cells:
         config, words = cell.config, cell.words
         folder = str(Path(config.results_dir) / (config.run_name or shorten_name(grid_name, config.results_dir)))
         name = shorten_name(cell.name, folder)
-        begun = None if config.overwrite or config.rules else rules_begun(Path(folder) / name, config)
-        if begun is not None and begun < FORMAT:
-            words = [*words, "--rules", str(begun)]
-            config = parse(type(config), words, __doc__, varied=True)
-        elif config.dataset_path and not {"--dataset_name", "--config"} & set(words):
+        if config.dataset_path and not {"--dataset_name", "--config"} & set(words):
             words = [*words, "--dataset_name", config.dataset_name]
         own = dataclasses.replace(config, results_dir=folder, run_name=name, resume=not config.overwrite)
         placed.append(Cell(name, cell.settings, words, own))

@@ -18,7 +18,7 @@ from decentralized.utils.process.command import refuse_without_memory
 
 # These say how a run is stored or read, or they merely restate a varied flag.
 NOT_COMPARED = {
-    "seed", "rules", "option", "dataset_name", "concentration", "min_shard", "photo_augment", "tokenizer",
+    "seed", "option", "dataset_name", "concentration", "min_shard", "photo_augment", "tokenizer",
 }  # fmt: skip
 MOST_CELLS = 200  # whose data are read for this
 MOST_TRIALS = 4

@@ -20,6 +20,7 @@ from decentralized.training.core.prepared_job import Job
 from decentralized.training.protocols import Protocol, Round, load_protocol
 from decentralized.training.run_start import introduce_run
 from decentralized.training.setup.memory_check import check_memory
+from decentralized.training.storage.same_run import check_same_training
 from decentralized.workers.parallel import distributed
 from decentralized.workers.worker_vision import Fleet
 
@@ -54,6 +55,10 @@ class Participants:
     def load_protocol(self, job: Job) -> Protocol:
         """Return the algorithm of a job."""
         return load_protocol(job.config)
+
+    def check_stored_run(self, run_dir: Path, job: Job) -> None:
+        """Raise UsageError unless the job may continue the run in a folder."""
+        check_same_training(run_dir, job)
 
     def make_fleet(self, job: Job) -> Fleet:
         """Return the workers of this process. Raise UsageError where they do not fit into memory."""

@@ -15,18 +15,7 @@ from __future__ import annotations
 import argparse
 
 from decentralized.training.personal.personal_files import OWNER_HELP, personalize_model
-from decentralized.training.prediction.classify import (
-    classify as classify,
-    decoded as decoded,
-    files_of as files_of,
-    say_classes as say_classes,
-)
-from decentralized.training.prediction.legacy import notes_of_run as notes_of_run
-from decentralized.training.prediction.trained_model import (
-    TrainedModel as TrainedModel,
-    model_file as model_file,
-    open_model,
-)
+from decentralized.training.prediction.trained_model import model_file, open_model
 from decentralized.utils.config.parser import Parser
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.command import command, leave

@@ -14,6 +14,7 @@ import numpy as np
 
 from decentralized.training.core.data_split import resolve_workers
 from decentralized.training.core.prepared_job import Execution, Job
+from decentralized.training.core.run_identity import announce_older_record
 from decentralized.training.measuring.final_result import add_simple_models
 from decentralized.training.measuring.observers import check_logs
 from decentralized.training.protocols import check_algorithm, load_protocol
@@ -22,7 +23,7 @@ from decentralized.training.setup.memory_check import check_memory
 from decentralized.training.setup.privacy import check_accountant
 from decentralized.training.storage.more_epochs import lengthen_run
 from decentralized.training.storage.run_folder import delete_run, find_run_folder, lock_run_folder, name_run
-from decentralized.training.storage.same_run import check_same_run
+from decentralized.training.storage.same_run import check_comparable, check_same_run
 from decentralized.training.storage.stored_run import check_other_seeds, read_stored_run, use_stored_length
 from decentralized.training.trainer import train
 from decentralized.utils.args import Config
@@ -30,8 +31,9 @@ from decentralized.utils.config.fields import marked
 from decentralized.utils.errors import LEDGER, UsageError, check_installed, name_flag
 from decentralized.utils.process.progress import say_once, within
 from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.run_files import read_json, read_result, write_json
+from decentralized.utils.stored.run_files import read_result, write_json
 from decentralized.utils.stored.run_result import BESIDE, Metric
+from decentralized.utils.stored.upgrade import read_run_config
 from decentralized.workers.parallel import distributed
 
 C = TypeVar("C", bound=Config)
@@ -62,16 +64,16 @@ def prepare_run(
     stored = read_stored_run(config, run_dir)
     if stored is not None:
         stored.check_signed_execution()
-    rules = config.rules_in_force if stored is None else stored.execution.rules
-    if config.ledger and config.patience and rules.has_end_at_best_round:
+    if config.ledger and config.patience:
         raise UsageError("--ledger signs the last round, but --patience keeps the best one: remove one of them.")
     job = build(config, execution) if stored is None else stored.build_job()
     check_algorithm(job)
     check(job)
     if stored is None:
+        announce_older_record(config)
         delete_run(run_dir, successor=job.identity["digest"])
         return job
-    distributed.run_on_rank_0(lambda: check_same_run(run_dir, job))
+    check_same_run(run_dir, job)
     if stored.config.epochs < config.epochs:
         return lengthen_run(job, run_dir, config.epochs)
     if stored.is_finished:
@@ -128,7 +130,7 @@ def follow_first_seed(config: C, first: RunFolder) -> C:
     def read_first() -> dict[str, Any] | None:
         is_new = not RunFolder(find_run_folder(config)).stage1.path.exists()
         is_joining = config.resume and is_new and first.stage1.has_run
-        return read_json(first.stage1.config_path).get("config") if is_joining else None
+        return read_run_config(first.stage1.config_path).get("config") if is_joining else None
 
     if not (stored := distributed.run_on_rank_0(read_first)):
         return config
@@ -140,6 +142,10 @@ def train_seeds(config: Config, make_notes: MakeNotes | None = None) -> tuple[di
     """Train a run for each of ``--seeds``. Return the summary (means and standard deviations for several) and the
     folders of the runs."""
     config, summaries, run_dirs = resolve_workers(config), [], []
+    stages = [run.stage1 for run in RunFolder(find_run_folder(config)).locate_seeds(config.seed, config.seeds)]
+    if len(stages) > 1 and config.resume and not distributed.run_on_rank_0(lambda: all(s.is_finished for s in stages)):
+        for seed, stage in enumerate(stages, start=config.seed):
+            check_comparable(dataclasses.replace(config, seed=seed, seeds=1), stage.path)
     for one in each_seed(config):
         run_dirs.append(RunFolder(find_run_folder(one)).stage1.path)
         summaries.append(train_run(one, run_dirs[-1], make_notes))

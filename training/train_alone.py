@@ -13,9 +13,9 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from decentralized.training.core.prepared_job import Execution
 from decentralized.training.measuring.run_length import get_asked_epochs
 from decentralized.training.runner import train_run
+from decentralized.training.storage.same_run import check_comparable
 from decentralized.training.storage.stored_run import read_run_record
 from decentralized.utils.args import Config
 from decentralized.utils.config.conditions import drop_unused_options
@@ -49,10 +49,17 @@ def train_baselines(config: Config, summary: dict[str, Any], run_dirs: list[Path
             config, protocol="local", seed=seed, seeds=1, resume=True, overwrite=False, ledger=None, order="atc",
             aggregation="mean", byzantine=None, on_bad_worker="stop", finetune=0, patience=0,
             epochs=get_asked_epochs(summary), max_rounds=None, restarts=tuple(stored["config"].get("restarts", ())),
-            rules=Execution(**stored["execution"]).rules, photo_augment=stored["config"].get("photo_augment"),
+            photo_augment=stored["config"].get("photo_augment"),
         )  # fmt: skip
         with guard_baseline("each worker alone"), within("each worker alone"), count_time(CONTROLS):
+            if not distributed.run_on_rank_0(partial(has_baseline, run_dir)):
+                check_comparable(dataclasses.replace(config, seed=seed, seeds=1), run_dir)
             train_run(drop_unused_options(alone), RunFolder(run_dir).parent.alone.path)
+
+
+def has_baseline(run_dir: Path) -> bool:
+    """Return whether the baseline of a stage 1 has ended."""
+    return RunFolder(run_dir).parent.alone.is_finished
 
 
 def wants_baseline(config: Config) -> bool:

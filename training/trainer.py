@@ -39,14 +39,9 @@ from decentralized.training.measuring.run_end import FinalModels, Totals
 from decentralized.training.participants import Participants, find_participants
 from decentralized.training.protocols import Round
 from decentralized.training.protocols.links import BEST_ROUND
-from decentralized.training.run_start import (
-    describe_job as describe_job,  # released programs import it from here
-    update_execution,
-    write_record,
-)
+from decentralized.training.run_start import update_execution, write_record
 from decentralized.training.storage import checkpoint, kept_models
-from decentralized.training.storage.legacy import rename_first_tensors
-from decentralized.training.storage.same_run import check_same_run, follow_stored_rules
+from decentralized.training.storage.same_run import check_same_run
 from decentralized.training.storage.write_queue import WriteQueue
 from decentralized.utils.early_stopping import EarlyStopping
 from decentralized.utils.process.held_signals import HeldSignals
@@ -86,7 +81,6 @@ class Trainer:
         participants: Participants | None = None,
         is_finished: bool | None = None,
     ):
-        job = follow_stored_rules(job, run_dir)
         self.job, self.config, self.run_dir, self.notes = job, job.config, run_dir, notes or {}
         self.participants = participants or find_participants()
         self.is_stage2 = RunFolder(run_dir).is_stage2
@@ -94,8 +88,7 @@ class Trainer:
         self.sees_all_workers = self.participants.sees_all_workers
         self.protocol = self.participants.load_protocol(job)
         self.rounds = self.protocol.rounds(job)
-        has_true_length = job.execution.rules.has_true_length
-        self.epochs = run_length.count_true_epochs(job, self.protocol) if has_true_length else self.config.epochs
+        self.epochs = run_length.count_true_epochs(job, self.protocol)
         self.stop_after = min(self.rounds, self.config.max_rounds or self.rounds)
         if is_finished is None:
             is_finished = self.participants.run_on_lead(lambda: is_run_finished(run_dir, self.stop_after))
@@ -104,14 +97,13 @@ class Trainer:
         self.fleet: Fleet = self.participants.make_fleet(job)
         self.stopping = EarlyStopping(self.config.patience, self.config.min_delta)
         self.shared = self.protocol.shared
-        self.has_consensus = not self.config.rules_in_force.has_consensus_check or self.protocol.has_consensus(job)
+        self.has_consensus = self.protocol.has_consensus(job)
         every = self.config.eval_every or self.protocol.evaluate_every
         workers = self.config.num_workers if self.sees_all_workers and not self.shared else 0
-        fewest = evaluation_plan.FEWEST_TIMES if self.config.rules_in_force.has_curves_of_short_runs else 1
-        has_test_curve = self.config.rules_in_force.has_test_curve and self.sees_all_workers and self.has_consensus
+        has_test_curve = self.sees_all_workers and self.has_consensus
         self._curve_ids = evaluation_plan.choose_curve_samples(job) if has_test_curve else torch.arange(0)
         self.evaluations = evaluation_plan.plan_evaluations(
-            job, self.rounds, workers, every, self.has_consensus, fewest, curve_samples=len(self._curve_ids)
+            job, self.rounds, workers, every, self.has_consensus, curve_samples=len(self._curve_ids)
         )
         self.task = job.dataset.task
         if self.sees_all_workers:
@@ -200,8 +192,7 @@ class Trainer:
         self._losses = []
         if self.done > 0:
             loss = self.participants.share(loss)
-            ends_at_best = self.config.patience > 0 and self.config.rules_in_force.has_end_at_best_round
-            self.stopped = self.stopping.update(loss, self.done if ends_at_best else 0)
+            self.stopped = self.stopping.update(loss, self.done if self.config.patience else 0)
 
     def train(self) -> dict[str, Any]:
         """Train the whole run, and return its summary."""
@@ -224,8 +215,10 @@ class Trainer:
     def start(self) -> None:
         """Write what is known before training, and go to the last checkpoint."""
         if self.is_finished:
-            self.participants.run_on_lead(lambda: check_same_run(self.run_dir, self.job, may_write=False))
-        elif self.lead:
+            check_same_run(self.run_dir, self.job)
+        elif self.participants.run_on_lead(lambda: RunFolder(self.run_dir).has_run):
+            self.participants.check_stored_run(self.run_dir, self.job)
+        if self.lead and not self.is_finished:
             self._record()
             self.participants.introduce_run(self.job, self.rounds, self.run_dir)
             self.job.warn_of_schedule(self.rounds, self.stop_after)
@@ -235,23 +228,20 @@ class Trainer:
                 leftover.unlink()
         self.job.decisions.pop(BEST_ROUND, None)  # of another training of this job
         self.protocol.start(self.fleet, self.job)
-        run = None if self.is_finished else self.job.identity["digest"]  # those of format 1 name no run
-        last_checkpoint = checkpoint.latest(self.run_dir / checkpoint.FOLDER, run)
+        last_checkpoint = checkpoint.latest(self.run_dir / checkpoint.FOLDER, self.job.identity["digest"])
         self.resumed = last_checkpoint is not None
         if last_checkpoint is not None:
             self._restore(last_checkpoint)
 
     def _record(self) -> None:
-        """Write the record of the run, where there is none yet; else the run must be the recorded one."""
-        if RunFolder(self.run_dir).has_run:
-            check_same_run(self.run_dir, self.job)
-        else:
+        """Write the record of the run, where there is none yet."""
+        if not RunFolder(self.run_dir).has_run:
             write_record(self.job, self.run_dir, self.participants.list_shards(self.job), self.notes)
         update_execution(self.job, self.run_dir)
 
     def _restore(self, stored: checkpoint.Checkpoint) -> None:
         """Go to the state of a checkpoint."""
-        checkpoint.restore(self.fleet, rename_first_tensors(stored.tensors))
+        checkpoint.restore(self.fleet, stored.tensors)
         state = self.participants.restore_state(stored.state)
         self.done = self._saved = stored.round
         self.totals = Totals.of_state(state, self.job.virtual_time.row_bytes)
@@ -466,7 +456,7 @@ def train(
 ) -> dict[str, Any]:
     """Train a job in ``run_dir``, from the last checkpoint if there is one, and return the summary.
 
-    A stored run follows the format that it began with. Nothing of a finished run is written again.
+    Nothing of a finished run is written again.
 
     - ``snapshots``: keep about sqrt(rounds) states in trajectory/, from which scoring replays the training.
     - ``notes``: further entries for config.json.
@@ -480,7 +470,8 @@ def train(
     never communicate, there is no averaged model and there are no predictions. The metrics are then means over the
     workers' own models, and model.safetensors holds the model with the lowest validation loss.
 
-    Raises :class:`UsageError` if ``run_dir`` holds a run with other data or settings.
+    Raises :class:`UsageError` if ``run_dir`` holds a run with other data or settings, or an older run that this
+    version trains differently.
     """
     trainer = Trainer(job, run_dir, snapshots, notes or {})
     trainer.observers += observers

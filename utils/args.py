@@ -15,9 +15,8 @@ import os
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from itertools import pairwise
-from typing import Any
+from typing import Any, ClassVar
 
-from decentralized.former_names import forward_names
 from decentralized.utils import registry
 from decentralized.utils.config import InOrder, algorithm_flags, data_flags
 from decentralized.utils.config.augmentation import FEWEST_EPOCHS_WITH_CROPS, may_augment_photos
@@ -42,7 +41,6 @@ from decentralized.utils.config.presets import GENERAL, PRESETS, SET_BY_PRESETS
 from decentralized.utils.config.run_flags import RunFlags
 from decentralized.utils.config.training_flags import ADAM, DECAYS, LOSS, MULTISTEP, STOPS, PrivacyFlags
 from decentralized.utils.errors import UsageError, name_flag
-from decentralized.utils.stored.formats import FORMAT, Rules
 from decentralized.utils.user_code import format_options
 
 
@@ -372,6 +370,8 @@ class Config(
     """Hold every setting of a run as a field, such as ``config.lr``. config.json stores it, and ``--config`` reads it.
     """
 
+    application: ClassVar[str] = ""  # the folder of its results within a run, such as valuation
+
     def __post_init__(self) -> None:
         if self.num_workers is None and self.partition != "natural":
             object.__setattr__(self, "num_workers", 8)
@@ -408,14 +408,9 @@ class Config(
         return "preference" if self.nonIID else "iid"
 
     @property
-    def rules_in_force(self) -> Rules:
-        """Return the behaviour of the format that ``--rules`` names, or of the current format."""
-        return Rules(self.rules or FORMAT)
-
-    @property
     def has_bfloat16_features(self) -> bool:
         """Return whether frozen networks and the final model compute their features in bfloat16."""
-        return self.amp and self.dtype == "float32" and self.rules_in_force.has_amp_for_features
+        return self.amp and self.dtype == "float32"
 
     @property
     def may_have_idle_workers(self) -> bool:
@@ -465,6 +460,3 @@ def differences(a: dict[str, Any], b: dict[str, Any]) -> list[str]:
     defaults = {f.name: f.default for f in dataclasses.fields(Config)}
     plain = {k: list(v) if isinstance(v, tuple) else v for k, v in defaults.items()}
     return [k for k in sorted({*a, *b}) if a.get(k, plain.get(k)) != b.get(k, plain.get(k))]
-
-
-forward_names(__name__)

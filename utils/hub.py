@@ -160,15 +160,12 @@ def read_adapter(name: str) -> dict[str, Any] | None:
     return adapter
 
 
-def read_tokenizer(name: str, keeps_case: bool = False, asks_base: bool = True) -> str:
+def read_tokenizer(name: str) -> str:
     """Return the text of a tokenizer.json that cuts texts as a network expects: in small letters, where a sentence
-    encoder asks for that. Older rules need ``keeps_case``, which ignores the request, or no ``asks_base``, which
-    ignores that of the network below an adapter."""
+    encoder asks for that."""
     text = _read_tokenizer_files(name)
-    if keeps_case:
-        return text
     settings = read_settings(name, SENTENCE_SETTINGS)
-    if settings is None and asks_base:
+    if settings is None:
         base = (read_adapter(name) or {}).get("base_model_name_or_path")
         settings = read_settings(base, SENTENCE_SETTINGS) if base else None
     if settings and settings.get("do_lower_case"):

@@ -48,7 +48,6 @@ from decentralized.attribution.method import (
     weigh_workers,
 )
 from decentralized.attribution.trajectory import LastLayer, SamplingTrajectory, StoredTrajectory, Trajectory
-from decentralized.former_names import forward_names
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.progress import Progress
 
@@ -498,7 +497,3 @@ def score_by_centred_delete(trajectory: StoredTrajectory, options: Options, prog
 def sum_rates(trajectory: Trajectory) -> float:
     """Return R, estimated from at most 100 steps."""
     return sum(count * trajectory.step(t).lr for t, count in select_steps(trajectory.num_steps, 1, 100))
-
-
-__path__: list[str] = []  # released programs import utils.influence.method, as if this were a package
-forward_names(__name__)

@@ -104,11 +104,9 @@ def numpy_rng(*keys: int | str) -> np.random.Generator:
     return np.random.default_rng(derive_seed(*keys))
 
 
-def draw_folds(samples: int, folds: int, seed: int | None) -> Tensor:
-    """Return the fold of each sample. Without a seed they are dealt in turn, as in runs up to format 13. If the
-    classes take turns too, a fold then holds whole classes."""
-    places = np.arange(samples) if seed is None else numpy_rng(seed, "folds").permutation(samples)
-    return torch.from_numpy(places % folds).long()
+def draw_folds(samples: int, folds: int, seed: int) -> Tensor:
+    """Return the fold of each sample. They are not dealt in turn, since the classes may take turns too."""
+    return torch.from_numpy(numpy_rng(seed, "folds").permutation(samples) % folds).long()
 
 
 def chances(p: float, count: int, *keys: int | str | Tensor, start: int = 0) -> Tensor:

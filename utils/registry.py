@@ -251,7 +251,6 @@ class Selection(NamedTuple):
     meaning: str  # what the scores decide, for --help, the terminal and reports
     label: str = ""  # its name in legends and verdicts, if that is another one
     needs_classes: bool = False  # one for each sample
-    needs_consensus: bool = False  # workers that average their models
     substitute: str = ""  # the selection to use where this one cannot be used; without one, such a run is refused
     has_global_scope: bool = False  # it follows --prune_scope global
     is_by_sound_samples: bool = False  # under that scope, a worker then counts by what it keeps
@@ -268,15 +267,6 @@ SELECTION_RULES: dict[str, Any] = {  # a Selection, or a user's function (sample
         "harmful samples go first, then wrong labels, then the least influential samples, or of small data the "
         "redundant ones",
         needs_classes=True, has_global_scope=True, has_label_check=True, has_harm_test=True,
-    ),
-    "influence": Selection(
-        "decentralized.pruning.rules.balanced_removal:keep_by_influence",
-        "the absolute scores decide which samples of each class must stay; the removed ones are chosen so that "
-        "together they change the model little",
-        label="influence selection",  # "IF (influence)" would look like an abbreviation spelled out
-        needs_classes=True, needs_consensus=True, substitute="cover",
-        has_global_scope=True, is_by_sound_samples=True, has_label_check=True,
-        reassurance="this selection does not need reliable scores",
     ),
     "cover": Selection(
         "decentralized.pruning.rules.cover:keep_cover",
@@ -303,6 +293,14 @@ SELECTION_RULES: dict[str, Any] = {  # a Selection, or a user's function (sample
     ),
 }  # fmt: skip
 OWN_SELECTION = Selection("decentralized.pruning.rules.own_selection:keep_by_own_rule", meaning="")
+STORED_SELECTIONS = {  # they can no longer be chosen, but reports still explain the prunings that they have made
+    "influence": Selection(
+        "",
+        "the absolute scores decide which samples of each class must stay; the removed ones are chosen so that "
+        "together they change the model little",
+        label="influence selection", has_label_check=True, reassurance="this selection does not need reliable scores",
+    ),
+}  # fmt: skip
 AUTO_SELECTION = "triage"  # the one that decides the share of --train_ratio auto
 AUTO: Final = "auto"  # the share that is left without the harmful samples and the wrong labels
 Share = float | Literal["auto"]
@@ -357,7 +355,7 @@ def is_own_selection(name: str | None) -> bool:
 
 def get_selection_entry(name: str | None) -> Selection:
     """Return what is known of a selection. Of a user's function, or of None, that is nothing."""
-    return list_selections().get(str(name), OWN_SELECTION)
+    return (STORED_SELECTIONS | list_selections()).get(str(name), OWN_SELECTION)
 
 
 def list_selections() -> dict[str, Selection]:

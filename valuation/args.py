@@ -14,7 +14,7 @@ from decentralized.utils.registry import NETWORKS, PARTITIONS, SCHEDULERS, TOPOL
 
 MOST_EXACT = 12  # institutions whose coalitions are all trained
 # Flags of main.py that coalitions do not know, and what they must be.
-PLAIN = {"init": "common", "drop_samples": None, "finetune": 0, "tensorboard": False, "log": (), "ledger": None,
+PLAIN = {"init": "common", "drop_samples": None, "finetune": 0, "log": (), "ledger": None,
          "on_bad_worker": "stop", "compare_alone": None}  # fmt: skip
 
 

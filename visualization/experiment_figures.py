@@ -10,11 +10,12 @@ from matplotlib.figure import Figure
 from decentralized.utils.registry import Share
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.pruning_sentences import EQUAL_STEPS, format_share
+from decentralized.visualization.drawing.fonts import plain
 from decentralized.visualization.drawing.measures import Measure, read_shown
 from decentralized.visualization.drawing.method_looks import ALL_SAMPLES, Look, style_methods
 from decentralized.visualization.drawing.panel_grid import Names, choose_font_size, rename_curves
 from decentralized.visualization.drawing.paper_figure import ONE_COLUMN
-from decentralized.visualization.drawing.style import plain, styled
+from decentralized.visualization.drawing.style import styled
 from decentralized.visualization.experiment_results import ALL, Entry, Setting, read_settings
 from decentralized.visualization.plot_utils import Curve, Panel, choose_loss_kind, draw_setting_panels
 from decentralized.visualization.plots.several_runs import load_final

@@ -8,14 +8,13 @@ from pathlib import Path
 
 import numpy as np
 
-from decentralized.former_names import forward_names
 from decentralized.utils.registry import AUTO, RANDOM_SCORES, get_selection_entry
 from decentralized.utils.significance import estimate_detectable
 from decentralized.utils.stored import pruning_sentences, sentences
 from decentralized.utils.stored.run_result import Metric
 from decentralized.utils.stored.schema import Experiment
 from decentralized.utils.wording import count_noun
-from decentralized.visualization.experiment_results import RANDOM, Entry, Setting, read_settings as read_settings
+from decentralized.visualization.experiment_results import RANDOM, Entry, Setting
 from decentralized.visualization.paper_table import UNKNOWN, write_latex_table
 from decentralized.visualization.spreadsheet import write_table
 
@@ -248,6 +247,3 @@ def find_best(setting: Setting, entries: Mapping[str, Entry]) -> list[str]:
         return []
     best = max(means.values()) if setting.metric.higher_is_better else min(means.values())
     return [name for name, mean in means.items() if setting.metric.format(mean) == setting.metric.format(best)]
-
-
-forward_names(__name__)

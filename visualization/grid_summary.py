@@ -23,8 +23,9 @@ from decentralized.utils.stored.checked_json import damaged
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_files import PathLike, read_record
 from decentralized.utils.wording import spell_list
+from decentralized.visualization.drawing.fonts import plain
 from decentralized.visualization.drawing.measures import Measure, number_axis
-from decentralized.visualization.drawing.style import LONGEST_LABEL, category, note, plain, save, styled
+from decentralized.visualization.drawing.style import LONGEST_LABEL, category, note, save, styled
 from decentralized.visualization.reading.run_names import spell_flag
 from decentralized.visualization.reading.run_rows import Row, rows_of
 from decentralized.visualization.run_table import table, write_index

@@ -24,7 +24,6 @@ import numpy as np
 from matplotlib.axes import Axes
 from matplotlib.figure import Figure
 
-from decentralized.former_names import forward_names
 from decentralized.utils.errors import UsageError
 from decentralized.utils.registry import RANDOM_SCORES
 from decentralized.utils.stored.folder_reader import RunFolder
@@ -298,9 +297,6 @@ def _has_other_ends(seeds: Sequence[Lines]) -> bool:
     """Return whether the curves of seeds differ in length, as after early stopping or divergence."""
     key, _ = style.choose_curve(seeds, "loss")
     return len({style.series(lines, "round", key)[0].max(initial=0) for lines in seeds}) > 1
-
-
-forward_names(__name__)
 
 if __name__ == "__main__":
     from decentralized.utils.process.command import leave

@@ -17,12 +17,7 @@ import numpy as np
 from decentralized.utils.config.parser import Parser
 from decentralized.utils.process.command import command, leave
 from decentralized.utils.stored.run_files import PathLike
-from decentralized.visualization.reading.sample_scores import (
-    Row,
-    find_scores as find_scores,
-    load_rows,
-    owners_of as owners_of,
-)
+from decentralized.visualization.reading.sample_scores import Row, load_rows
 from decentralized.visualization.spreadsheet import write_table
 
 SHOWN = 20  # rows, unless asked for others

@@ -16,7 +16,8 @@ from matplotlib.figure import Figure
 from torch import Tensor
 
 from decentralized.utils.stored.run_files import PathLike
-from decentralized.visualization.drawing.style import BLUE, GREY, plain, save, style
+from decentralized.visualization.drawing.fonts import plain
+from decentralized.visualization.drawing.style import BLUE, GREY, save, style
 
 MOST_ROWS = 12  # cuts whose rebuilt inputs are shown
 

@@ -19,13 +19,14 @@ from torch import Tensor
 
 from decentralized.benchmarks.common import cell
 from decentralized.benchmarks.harness import POSITIVE, FurtherOptions, Report, benchmark, option
-from decentralized.benchmarks.pruning.ccs import measure_margins, select_by_ccs
+from decentralized.benchmarks.pruning.ccs import select_by_ccs
 from decentralized.benchmarks.scores.stages import open_stages, parse_temporary
 from decentralized.benchmarks.tables import Table
 from decentralized.pruning.choosing.kept_samples import select_kept_samples
 from decentralized.pruning.rules.cover import rank_samples
 from decentralized.pruning.rules.request import select_best
 from decentralized.training.core.prepared_job import Job
+from decentralized.training.labels.margins import measure_margins
 from decentralized.training.protocols import load_protocol
 from decentralized.training.scoring.stage1 import Stage1
 from decentralized.utils.config.pruning_flags import PruningConfig

@@ -8,8 +8,7 @@ from __future__ import annotations
 import numpy as np
 from torch import Tensor
 
-from decentralized.pruning.rules.score_strata import draw_evenly as draw_evenly, keep_strata
-from decentralized.training.labels.margins import measure_margins as measure_margins
+from decentralized.pruning.rules.score_strata import keep_strata
 from decentralized.training.scoring.stage1 import Stage1
 
 

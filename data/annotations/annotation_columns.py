@@ -18,7 +18,6 @@ from decentralized.data.core.file_search import listed
 from decentralized.data.tables.nested_cells import FEW_CELLS, hold_cells, read_cell
 from decentralized.data.tables.notation import write_cells
 from decentralized.data.tables.table_files import ExportRoles, plain_name
-from decentralized.former_names import forward_names
 from decentralized.utils.process.notes import Note
 from decentralized.utils.process.shell_words import quote_word
 from decentralized.utils.wording import count_noun
@@ -161,6 +160,3 @@ def _say_differences(inputs: pd.DataFrame) -> list[str]:
                 "these are no inputs, leave them out with --ignore_columns"
             ]
     return []
-
-
-forward_names(__name__)

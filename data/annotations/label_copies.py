@@ -12,7 +12,6 @@ from dataclasses import replace
 import numpy as np
 import pandas as pd
 
-from decentralized.data.annotations import legacy
 from decentralized.data.annotations.class_names import MARKS, spell_plainly
 from decentralized.data.core.arrays import ReadOptions
 from decentralized.data.tables.notation import NO_NUMBER, read_categories, spell_category, write_cells
@@ -21,8 +20,8 @@ from decentralized.utils.process.shell_words import quote_word
 
 # The columns that cleaned.csv adds, after corrected_LABEL. They share an ending, such as _2, if a name is taken.
 ADDED = ("corrected_probability", "is_checked", "is_removed", "removal_reason")
-CALLED_WRONG = "is_called_wrong"  # follows them from format 15 on
-REASONS = ("label_reason", "removed_by")  # and these from format 16 on
+CALLED_WRONG = "is_called_wrong"  # follows them
+REASONS = ("label_reason", "removed_by")  # and so do these
 MOST_FILLED = 0.6  # share of the rows that a column of checked labels has
 LEAST_KNOWN = 0.8  # share of its cells that are classes of the label
 LEAST_REPEATED = 0.9  # share of its cells that equal a sheet's checks, of which a person may have revised some
@@ -76,8 +75,6 @@ def find_checked_columns(cells: pd.DataFrame, label: str) -> list[str]:
 def find_repeated_checks(cells: pd.DataFrame, label: str, sources: Sequence[str], options: ReadOptions) -> list[str]:
     """Return the columns of checked labels, however full: those that repeat the checks of a sheet and have gaps
     elsewhere, and those that are called checked and have classes and gaps."""
-    if not options.rules.has_column_roles:
-        return []
     checks = options.checked or {}
     names = [name for name in cells.columns.drop(label) if checks or plain_name(name) in CHECKED_NAMES]
     if not names:
@@ -108,7 +105,7 @@ def exempt_inputs(
 ) -> tuple[list[str], list[str]]:
     """Return the results of :func:`find_repeated_checks` and :func:`find_checked_columns` without the inputs that only
     resemble labels. If a class is rare, any column of mostly zeros agrees with most checks."""
-    if not (repeating or sparse) or not options.checked or not options.rules.has_copies_by_class:
+    if not (repeating or sparse) or not options.checked:
         return repeating, sparse
     checks_R = _spell_checks(sources, options)
     names = [name for name in {*repeating, *sparse} if plain_name(name) not in CHECKED_NAMES]
@@ -171,8 +168,6 @@ def suggest_checked_labels(names: Sequence[str]) -> list[str]:
 
 def fill_labels(table: Table, label: str, sources: Sequence[str], options: ReadOptions) -> Table:
     """Return a table in which the checked rows without a cheap label have a stand-in, so that they are read."""
-    if options.checked and not options.rules.has_shared_label_reading:
-        return legacy.fill_labels(table, label, sources, options.checked)
     if not options.stand_ins:
         return table
     cells_R = write_cells(table.cells[label])

@@ -19,13 +19,11 @@ from typing import Any
 
 import numpy as np
 
-from decentralized.data.annotations import legacy
 from decentralized.data.tables.cell_values import LARGEST
 from decentralized.data.tables.nested_cells import NestedCell, read_cell, write_cell
 from decentralized.data.tables.notation import UNKNOWN
 from decentralized.data.tables.table_files import shortened
 from decentralized.utils.errors import UsageError
-from decentralized.utils.stored.formats import FORMAT, Rules
 
 Answer = tuple[str, ...]
 Answers = dict[str, list[Answer]]  # by cell
@@ -50,7 +48,7 @@ def hold_answers(answers: Sequence[Answer]) -> str:
     return AnswersCell.hold(list(map(list, answers))) if answers else ""
 
 
-def read_answers(cells: Collection[str], column: str, rules: int = FORMAT) -> tuple[Answers, list[str]]:
+def read_answers(cells: Collection[str], column: str) -> tuple[Answers, list[str]]:
     """Return the answers in each distinct cell of a label column, and a note on how lists are read. Raise UsageError
     for lists that are no labels."""
     if held := {cell: list(map(tuple, cell.value)) for cell in cells if isinstance(cell, AnswersCell)}:
@@ -59,8 +57,6 @@ def read_answers(cells: Collection[str], column: str, rules: int = FORMAT) -> tu
 
     # 1. Tell lists and objects from plain names.
     values = {cell: read_cell(cell) for cell in cells if cell}
-    if not Rules(rules).has_tool_readers:
-        values = {cell: legacy.drop_cancelled(value) for cell, value in values.items()}
     nested = _select_nested(values)
     names = {cell: value if isinstance(value, str) else cell for cell, value in values.items() if cell not in nested}
     answers: Answers = {"": []} | {cell: [(name,)] for cell, name in names.items()}

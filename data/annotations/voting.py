@@ -22,7 +22,6 @@ from decentralized.data.tables.cell_values import MISSING
 from decentralized.data.tables.notation import UNKNOWN, spell_category, spell_value
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.notes import Note
-from decentralized.utils.stored.formats import FORMAT
 from decentralized.utils.wording import count_noun
 
 MOST_CLASSES = 21  # distinct whole numbers that are classes unasked, -1 among them
@@ -51,7 +50,6 @@ class LabelRules:
     is_minus_usual: bool = True
     missing: Collection[str] = ()
     checked: Sequence[str] = ()
-    format: int = FORMAT
 
 
 def has_plain_labels(column: pd.Series) -> bool:
@@ -64,7 +62,7 @@ def has_plain_labels(column: pd.Series) -> bool:
 def settle_labels(rows: LabelRows, rules: LabelRules) -> tuple[list[str], np.ndarray, list[str]]:
     """Return the label of each row ('': none), the first row [R] of its item, which has the result, and notes."""
     # 1. Read the answers in each distinct cell, without those that say "no label".
-    answers, notes = read_answers(dict.fromkeys(rows.cell_R), rows.column, rules.format)
+    answers, notes = read_answers(dict.fromkeys(rows.cell_R), rows.column)
     names = set(chain.from_iterable(_list_all(answers)))
     are_values = rules.kind == "value" or (rules.kind is None and _are_measurements(names))
     abstentions, abstention_notes = _find_abstentions(rows, answers, names, rules, are_values)

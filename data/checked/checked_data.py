@@ -27,10 +27,8 @@ from decentralized.data.corrections.label_cells import NameIndex, spell_loosely
 from decentralized.data.corrections.matching import SampleIndex
 from decentralized.data.tables.table_files import shortened
 from decentralized.data.tasks.classification import Classification
-from decentralized.former_names import forward_names
 from decentralized.utils.errors import UsageError, name_flag
 from decentralized.utils.process.notes import NoteKind, get_kind
-from decentralized.utils.stored.formats import FORMAT, Rules
 from decentralized.utils.wording import count_noun
 
 A = TypeVar("A", bound=Arrays)
@@ -40,7 +38,7 @@ NO_CLASS = f"to remove samples instead, write yes in the column {LEAVE_OUT} of a
 OUTDATED_NOTES = (NoteKind.DRAWN_TEST, NoteKind.VALIDATION_AS_TEST, NoteKind.SHARED_COPIES)
 
 
-def apply_checked_rows(data: A, rows: Sequence[CheckedRow], rules: int = FORMAT) -> A:
+def apply_checked_rows(data: A, rows: Sequence[CheckedRow]) -> A:
     """Return the data with these checked labels. Raise :class:`UsageError` where a row does not fit them."""
     check_task(data)
     rows_by_place = match_rows(data, rows)
@@ -60,7 +58,7 @@ def apply_checked_rows(data: A, rows: Sequence[CheckedRow], rules: int = FORMAT)
         part_s[place] = row.part or given_s[place]
     held_out = [place for place, row in rows_by_place.items() if part_s[place] != "train" and row.cheap != ""]
     refuse_picked_rows([cheap_labels[sources[place]] == names[int(labels_s[place])] for place in held_out])
-    divided = divide_samples(set_classes(data, names), labels_s, part_s, cheap_labels, Rules(rules))
+    divided = divide_samples(set_classes(data, names), labels_s, part_s, cheap_labels)
     new_names = [name for name in divided.task.names if name not in data.task.names]
     notes = [f"only checked samples have the class {listed(new_names, most=5)}; {NO_CLASS}"] if new_names else []
     if left_out:
@@ -68,7 +66,7 @@ def apply_checked_rows(data: A, rows: Sequence[CheckedRow], rules: int = FORMAT)
     return dataclasses.replace(divided, notes=(*divided.notes, *notes))
 
 
-def trust_held_out_sets(data: A, has_true_labels: bool, rules: int = FORMAT) -> A:
+def trust_held_out_sets(data: A, has_true_labels: bool) -> A:
     """Return the data in which the given validation and test samples count as checked. ``has_true_labels``: a drawn
     validation set is right too, as in published data, or where wrong labels are only simulated."""
     check_task(data)
@@ -83,7 +81,7 @@ def trust_held_out_sets(data: A, has_true_labels: bool, rules: int = FORMAT) -> 
     sources = np.array([*data.sources, *data.test_sources], dtype=object)
     labels_s = torch.cat([data.targets_n, data.test_targets_m])
     part_s = np.where(given_s == "", "train", given_s).astype(object)
-    return divide_samples(data, labels_s, part_s, dict.fromkeys(sources[given_s != ""]), Rules(rules))
+    return divide_samples(data, labels_s, part_s, dict.fromkeys(sources[given_s != ""]))
 
 
 def check_task(data: Arrays) -> None:
@@ -127,21 +125,17 @@ def match_rows(data: Arrays, rows: Sequence[CheckedRow]) -> dict[int, CheckedRow
 
 
 def divide_samples(
-    data: A, labels_s: Tensor, asked_s: np.ndarray, cheap_labels: Mapping[str, str | None], rules: Rules
+    data: A, labels_s: Tensor, asked_s: np.ndarray, cheap_labels: Mapping[str, str | None]
 ) -> A:
     """Return the data in their parts. ``asked_s``: train, val, test, unused, leave_out, or '' for val or test."""
     source_s = np.array([*data.sources, *data.test_sources], dtype=object)
     name_s = np.array(data.task.names, dtype=object)[labels_s.numpy()]
     is_checked_s = np.array([source in cheap_labels for source in source_s])
-    if not rules.has_checked_groups:
-        data = dataclasses.replace(data, group_n=None, test_group_m=None)
     part_s, part_notes = assign_parts(asked_s, list_groups(data), is_checked_s)
 
     # A class of test labels alone would give the network another output, and so change what it learns.
-    is_unseen_s = np.zeros(len(part_s), bool)
-    if rules.has_shared_label_reading:
-        seen = {*name_s[part_s != "test"], *cheap_labels.values()}
-        is_unseen_s = np.array([name not in seen for name in name_s])
+    seen = {*name_s[part_s != "test"], *cheap_labels.values()}
+    is_unseen_s = np.array([name not in seen for name in name_s])
     if unseen := sorted(set(name_s[is_unseen_s])):
         fact = f"only test samples have the class {listed(unseen, most=5)}"
         if is_unseen_s[part_s == "test"].all():
@@ -154,7 +148,7 @@ def divide_samples(
 
     unused_k = np.flatnonzero(is_checked_s & (part_s == "unused"))
     unused = {source_s[k]: (name_s[k], "test" if is_unseen_s[k] else "train") for k in unused_k}
-    outdated = (*OUTDATED_NOTES, NoteKind.SHARED_GROUPS) if rules.has_checked_groups else OUTDATED_NOTES
+    outdated = (*OUTDATED_NOTES, NoteKind.SHARED_GROUPS)
     reader_notes = [note for note in data.notes if get_kind(note) not in outdated]
     place_n = torch.from_numpy(np.flatnonzero(np.isin(part_s, ["train", "val"])))
     place_m = torch.from_numpy(np.flatnonzero(part_s == "test"))
@@ -233,6 +227,3 @@ def reorder_owners(data: Arrays, place_n: Tensor, place_m: Tensor) -> tuple[Owne
     positions_GX = data.owners.positions_GX if len(numbers) == len(data.owners.names) else None
     owner_n = torch.tensor([numbers[name] for name in name_n])
     return Owners(owner_n, tuple(numbers), positions_GX, test_owner_m), tuple(name_m)
-
-
-forward_names(__name__)

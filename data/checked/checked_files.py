@@ -29,7 +29,7 @@ KINDS = {kind.dataset: kind for kind in (IMAGES, AUDIO, FILES)}
 
 def read_file_column(column: str, dataset_name: str, path: str | None, options: ReadOptions) -> list[CheckedRow]:
     """Return the files for which a table in their folder fills this column; none if the name means something else."""
-    if path is None or dataset_name not in KINDS or not options.rules.has_column_roles:
+    if path is None or dataset_name not in KINDS:
         return []
     folder = Path(path).expanduser().absolute()
     if column == VAL or Path(column).is_file() or not folder.is_dir():
@@ -37,15 +37,15 @@ def read_file_column(column: str, dataset_name: str, path: str | None, options: 
     files, others = find_files(folder, KINDS[dataset_name].suffixes)
     stems = set(map(get_stem, files))
     index = FileIndex(folder, files) if len(stems) < len(files) else None
-    usual, further = list_label_tables(leave_out_runs(folder, others)[0], options.rules)
+    usual, further = list_label_tables(leave_out_runs(folder, others)[0])
     checks: dict[str, Sample] = {}
     for table_file in map(Path, usual + further):
         cheap = TableReport()
         with contextlib.suppress(UsageError):  # this table lacks the column
-            table = read_label_table(table_file, stems, options.rules, column)
+            table = read_label_table(table_file, stems, column)
             table = replace(table, file=folder / "labels")  # a name such as train.csv does not mark its checks train
-            checks |= read_rows_of_files(table, stems, options.rules, column, index)
-            read_rows_of_files(table, stems, options.rules, options.label_column, index, cheap)
+            checks |= read_rows_of_files(table, stems, column, index)
+            read_rows_of_files(table, stems, options.label_column, index, cheap)
         if plain_name(cheap.column) == plain_name(column):
             raise UsageError(
                 f"{name_flag('checked_labels')} {column} is the column of labels in {table_file}: name the cheap "

@@ -6,7 +6,6 @@ from collections.abc import Callable
 from dataclasses import dataclass, replace
 from typing import Any, TypeVar
 
-from decentralized.data.checked import legacy
 from decentralized.data.checked.checked_classes import match_checked_cells
 from decentralized.data.checked.checked_data import apply_checked_rows, check_task, trust_held_out_sets
 from decentralized.data.checked.checked_files import read_file_column
@@ -43,8 +42,7 @@ class CheckedLabels:
         """Return what the readers of tables and texts must know."""
         if get_reader_name(self.config.dataset_name) not in ("table", "text") and not self.has_table:
             return {}
-        has_all = self.config.rules_in_force.has_shared_label_reading
-        checked = {row.source: row.checked for row in self.rows or () if has_all or not row.cheap}
+        checked = {row.source: row.checked for row in self.rows or ()}
         classes = [row.checked for row in self.rows or ()]
         return {"checked": checked, "checked_column": self.column, "checked_classes": classes}
 
@@ -52,13 +50,13 @@ class CheckedLabels:
         """Return the data with the checked samples in their parts."""
         config = self.config
         if self.rows is None:
-            return trust_held_out_sets(data, has_true_labels(config), config.rules_in_force)
+            return trust_held_out_sets(data, has_true_labels(config))
         unread = self.table_rows - {*data.sources, *data.test_sources}  # such as an empty text
         dropped = [row.source for row in self.rows if row.source in unread]
         skipped = say_skipped(dropped, "checked, but no sample", "checked rows that are no samples")
         data = replace(data, skipped=(*data.skipped, *skipped))
         rows = [row for row in (*self.rows, *self.left_out) if row.source not in unread]
-        return apply_checked_rows(data, rows, config.rules_in_force)
+        return apply_checked_rows(data, rows)
 
 
 def has_true_labels(config: Config) -> bool:
@@ -72,7 +70,7 @@ def read_with_checks(config: Config, read: Callable[[dict[str, Any]], A]) -> A:
     checked = read_checked_labels(config)
     options = checked.read_options
     data = read(options)
-    if checked.rows is None or not config.rules_in_force.has_shared_label_reading:
+    if checked.rows is None:
         return checked.apply(data)
 
     # 1. The classes that the reader has found decide what a checked cell means.
@@ -111,10 +109,9 @@ def read_checked_labels(config: Config) -> CheckedLabels:
 
 
 def _read_rows(name: str, table: UserTable | None, column: str | None, options: ReadOptions) -> list[CheckedRow] | None:
-    is_filled = bool if options.rules.has_shared_label_reading else legacy.is_filled
     if table and column:
-        return read_column(table, column, is_filled)
-    return None if name == VAL else read_sheet(name, table, is_filled, options.rules.has_leave_out_in_sheets)
+        return read_column(table, column)
+    return None if name == VAL else read_sheet(name, table)
 
 
 def _list_missing_words(options: ReadOptions) -> tuple[str, ...]:
@@ -126,4 +123,4 @@ def _list_missing_words(options: ReadOptions) -> tuple[str, ...]:
 
 def choose_table_options(config: Config) -> ReadOptions:
     """Return the options by which the columns of the user's table are found."""
-    return ReadOptions(**select_group(config, ReaderFlags), rules=config.rules_in_force)
+    return ReadOptions(**select_group(config, ReaderFlags))

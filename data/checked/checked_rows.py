@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 import re
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 
@@ -15,7 +15,6 @@ from decentralized.data.corrections.correction_file import BadRow, CorrectionRow
 from decentralized.data.corrections.label_cells import NameIndex
 from decentralized.data.labelling.sample_list import PARTS
 from decentralized.data.tables.table_files import long_cells, plain_name, read_table, shortened
-from decentralized.former_names import forward_names
 from decentralized.utils.errors import UsageError, name_flag
 
 VAL = "val"  # the word by which the given validation and test sets count as checked
@@ -65,12 +64,12 @@ def find_checked_column(name: str, table: UserTable | None) -> str | None:
     return column
 
 
-def read_column(table: UserTable, column: str, is_filled: Callable[[str], bool] = bool) -> list[CheckedRow]:
+def read_column(table: UserTable, column: str) -> list[CheckedRow]:
     """Return the rows in which a column is filled."""
     cells = table.cells[column].to_dict()
-    if table.request.options.rules.has_shared_label_reading and not has_plain_labels(table.cells[column]):
+    if not has_plain_labels(table.cells[column]):
         cells = _settle_cells(cells, column)
-    sources = [source for source, cell in cells.items() if is_filled(cell)]
+    sources = [source for source, cell in cells.items() if cell]
     if not sources:
         raise UsageError(f"{name_flag('checked_labels')} {column}: this column is empty. Fill in the checked rows.")
     return [add_table_cells(CheckedRow(one, one, cells[one], "", None), table) for one in sources]
@@ -84,9 +83,7 @@ def _settle_cells(cells: dict[str, str], column: str) -> dict[str, str]:
     return dict(zip(sources, labels, strict=True))
 
 
-def read_sheet(
-    path: str, table: UserTable | None, is_filled: Callable[[str], bool] = bool, may_leave_out: bool = False
-) -> list[CheckedRow]:
+def read_sheet(path: str, table: UserTable | None) -> list[CheckedRow]:
     """Return the filled rows of a sheet. Refuse one that shows other samples than the table has in these lines."""
     flag = f"{name_flag('checked_labels')} {path}"
     try:
@@ -98,13 +95,13 @@ def read_sheet(
     if repeated := [name for name in SHEET_COLUMNS if names.count(name) > 1]:
         raise UsageError(f"{flag} has the column {repeated[0]} twice: remove one.")
     sources = NameIndex(table.cells.index if table else ())
-    may_leave_out &= not (table and table.find_column(LEAVE_OUT))
+    may_leave_out = not (table and table.find_column(LEAVE_OUT))
     marks = [name for name in names if may_leave_out and plain_name(name) == plain_name(LEAVE_OUT)]
     rows = []
     for line, texts in zip(sheet.line_R.tolist(), sheet.cells.to_numpy().tolist(), strict=True):
         cells, where = dict(zip(names, texts, strict=True)), f"{flag}, line {line}"
         is_left_out = any(_is_marked(cells[name], where) for name in marks)
-        if not is_filled(cells["checked"]) and not is_left_out:
+        if not cells["checked"] and not is_left_out:
             continue
         row = _parse_row(cells, where)
         if table and (places := sources.find(row.source)):
@@ -157,6 +154,3 @@ def may_be_equal(shown: str, cell: str, is_text: bool) -> bool:
         return True
     shown_letters, letters = (re.sub(r"[^a-z0-9]", "", text.lower()) for text in (shown, cell))
     return letters.startswith(shown_letters) if is_text else letters == shown_letters
-
-
-forward_names(__name__)

@@ -17,7 +17,6 @@ from decentralized.data.columns.row_sources import Source, annotate_sources, rea
 from decentralized.data.core.arrays import ReadOptions
 from decentralized.data.core.file_search import displayable, find_files
 from decentralized.data.labelling.column_roles import ColumnRoles, RoleRequest, decide_roles, find_name
-from decentralized.data.labelling.legacy import find_checked_split
 from decentralized.data.readers.audio import AUDIO
 from decentralized.data.readers.image_folders import IMAGES
 from decentralized.data.readers.media_table import list_media_columns
@@ -67,7 +66,7 @@ class UserTable:
     @cached_property
     def split(self) -> str | None:
         """Return the column that says the part of each row, or None."""
-        return self.roles.part if self.request.options.rules.has_column_roles else find_checked_split(self.cells)
+        return self.roles.part
 
     def find_column(self, name: str) -> str | None:
         """Return a column as the table spells it, or None."""
@@ -79,8 +78,7 @@ def read_user_table(
 ) -> UserTable | None:
     """Return the table at ``--dataset_path``; None for other data, such as files or a program's arrays. ``checked``:
     the value of --checked_labels, which may name a column."""
-    if options.rules.has_column_roles:
-        options = replace(options, checked_column=checked)
+    options = replace(options, checked_column=checked)
     location = Path(path or "").expanduser().absolute()
     request = _request_roles(dataset_name, location, options) if path and location.exists() else None
     if request is None:
@@ -93,14 +91,13 @@ def read_user_table(
 
 def _read_sources(path: Path, request: RoleRequest) -> list[Source]:
     """Return the tables at a path, whose rows are called as their reader calls them."""
-    rules = request.options.rules
-    if request.kind == "texts" and rules.has_column_roles and is_saved_dataset(path):
-        splits, _ = read_saved_splits(path, rules)
+    if request.kind == "texts" and is_saved_dataset(path):
+        splits, _ = read_saved_splits(path)
         return [
             Source(table, f"{displayable(os.path.relpath(table.file, path))}, line", part) for table, part in splits
         ]
     with long_cells():
-        return read_sources(path, request.content_names or request.label_names, rules)[0]
+        return read_sources(path, request.content_names or request.label_names)[0]
 
 
 def _request_roles(dataset_name: str, path: Path, options: ReadOptions) -> RoleRequest | None:
@@ -108,10 +105,10 @@ def _request_roles(dataset_name: str, path: Path, options: ReadOptions) -> RoleR
     if dataset_name == "table":
         return request_features(options)
     if dataset_name == "text":
-        is_saved = options.rules.has_column_roles and is_saved_dataset(path)
+        is_saved = is_saved_dataset(path)
         return RoleRequest("texts", options) if is_saved or has_text_tables(path) else None
     kind = {IMAGES.dataset: IMAGES, AUDIO.dataset: AUDIO}.get(dataset_name)
-    if kind is None or not options.rules.has_column_roles:
+    if kind is None:
         return None
     if names := list_media_columns(path, kind, options):
         return RoleRequest("media", options, media=names[:1]) if options.checked_column else None  # only checks need it

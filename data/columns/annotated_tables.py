@@ -28,7 +28,6 @@ from decentralized.data.tables.cell_values import numbers
 from decentralized.data.tables.nested_columns import ANNOTATION, unpack_cells
 from decentralized.data.tables.notation import write_cells
 from decentralized.data.tables.table_files import Table
-from decentralized.former_names import forward_names
 
 
 def list_ignored(options: ReadOptions) -> list[str]:
@@ -42,8 +41,6 @@ def read_annotations(
     """Return the tables with plain cells and settled labels, and notes. ``parts``: of the tables, or ''. The rows of
     several annotators become one, which keeps the line of the first."""
     options = request.options
-    if not options.rules.has_annotations:
-        return list(tables), []
     tables, notes = read_exports(tables, options)
     plain_tables = []
     for table in tables:
@@ -87,8 +84,6 @@ def _drop_bookkeeping(tables: list[Table], request: RoleRequest) -> tuple[list[T
 def list_own_labels(tables: Sequence[Table], request: RoleRequest) -> list[tuple[str, ...]]:
     """Return the label columns of each table. A column that stands beside the label in one table is no label in any."""
     all_roles = [decide_roles([table], request) for table in tables]
-    if not request.options.rules.has_column_roles:
-        return [roles.labels for roles in all_roles]
     rivals = {name for roles in all_roles if roles.labels for name in roles.other_labels}
     return [() if roles.label in rivals else roles.labels for roles in all_roles]
 
@@ -98,8 +93,6 @@ def _unpack_inputs(table: Table, request: RoleRequest) -> Table:
     options = request.options
     kept = [*request.content_names, *list_ignored(options)]
     label_names = [options.label_column] if options.label_column else request.label_names
-    if not options.rules.has_column_roles:
-        return unpack_cells(table, kept if options.language else [*kept, *label_names])
     kept.append(options.checked_column or "")
     if table.export:
         kept += [*table.export.questions, *table.export.bookkeeping]
@@ -161,7 +154,7 @@ def _settle(
     rows = LabelRows(label, cell_R, part_R, item_R, lambda row: "{}, line {}".format(*place_R[row]))
     label_kind = "classes" if request.kind == "pixels" else options.label_kind
     is_minus_usual = bool(request.content_names)
-    rules = LabelRules(label_kind, is_minus_usual, options.missing_values, options.checked_classes, options.rules)
+    rules = LabelRules(label_kind, is_minus_usual, options.missing_values, options.checked_classes)
     label_R, first_R, label_notes = settle_labels(rows, rules)
 
     # 3. Keep the first row of each item, with its label and with cells that only its other rows have filled.
@@ -219,6 +212,3 @@ def _fill_first_rows(cells: pd.DataFrame, first_R: np.ndarray) -> dict[str, list
 
 def _mark_annotations(table: Table, names: Sequence[str]) -> Table:
     return replace(table, types={**table.types, **dict.fromkeys(names, ANNOTATION)}) if names else table
-
-
-forward_names(__name__)

@@ -25,7 +25,8 @@ from decentralized.data.tables.notation import (
     spell_category,
     write_cells,
 )
-from decentralized.data.tables.table_files import SAMPLE, Table
+from decentralized.data.tables.separated_text import SAMPLE
+from decentralized.data.tables.table_files import Table
 
 FEW = 20  # distinct whole numbers that are classes and not values
 SHORT = 100  # rows, below which the values of a category are seldom repeated either

@@ -25,8 +25,8 @@ from decentralized.data.labelling.column_roles import (
 )
 from decentralized.data.tables.cell_values import MARKS, ORDERS
 from decentralized.data.tables.notation import NO_NUMBER, PROTECTED, spell_category, write_cells
-from decentralized.data.tables.table_files import SAMPLE, one_line, plain_name, read_table
-from decentralized.former_names import forward_names
+from decentralized.data.tables.separated_text import SAMPLE
+from decentralized.data.tables.table_files import one_line, plain_name, read_table
 from decentralized.utils.errors import UsageError, unknown_name
 from decentralized.utils.files import encode_csv, protect_cell
 from decentralized.utils.wording import count_noun
@@ -244,6 +244,3 @@ def format_file(rows: Sequence[Sequence[str]]) -> bytes:
     text = io.StringIO()
     csv.writer(text, lineterminator="\n").writerows([HEADER, *([protect_cell(cell) for cell in row] for row in rows)])
     return encode_csv(text.getvalue())
-
-
-forward_names(__name__)

@@ -30,7 +30,6 @@ from decentralized.data.tables.notation import Amounts, NumberCounts
 from decentralized.data.tables.table_files import Table, shortened
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.machine import free_memory
-from decentralized.utils.stored.formats import recall_rules
 
 Values = dict[str, np.ndarray]  # [R] by the name of a column: floats, or categories ('': missing)
 
@@ -301,7 +300,7 @@ def encode_given(inputs: Tensor, reading: Mapping[str, Any]) -> Tensor:
     values = inputs[..., source_places]
     for column in reading["columns"]:
         for word in column.get("absent", ()):
-            if recall_rules(reading).has_missing_codes and re.fullmatch(r"-?\d+(\.\d+)?", word):
+            if re.fullmatch(r"-?\d+(\.\d+)?", word):
                 is_column_F = torch.tensor(source_places, device=inputs.device) == places[column["name"]]
                 values = torch.where(is_column_F & (values == float(word)), torch.nan, values)
     is_missing_flag_F = torch.tensor(is_missing_flag, device=inputs.device)

@@ -8,7 +8,7 @@ from dataclasses import replace
 
 from decentralized.data.columns.cell_counts import FEW, CellCounts
 from decentralized.data.columns.description import FEATURES, LEFT_OUT, Choice, Column
-from decentralized.data.tables.headers import MOSTLY
+from decentralized.data.tables.header_rows import MOSTLY
 from decentralized.data.tables.nested_columns import ANNOTATION, BINARY, NESTED
 from decentralized.data.tables.notation import CURRENCY, UNKNOWN, NumberCounts, choose_marks
 from decentralized.data.tables.table_files import plain_name, shortened

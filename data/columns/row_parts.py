@@ -28,10 +28,8 @@ from decentralized.data.labelling.sample_list import PARTS
 from decentralized.data.tables.notation import name_alike, write_cells
 from decentralized.data.tables.table_files import Table, shortened
 from decentralized.data.tasks.task import Task
-from decentralized.former_names import forward_names
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.notes import Note, NoteKind
-from decentralized.utils.stored.formats import FORMAT, Rules
 
 TEST_SHARE = 0.2  # of the rows, where nothing says which are for testing
 NOBODY = "unknown"  # the owner of rows that name none
@@ -41,7 +39,7 @@ NOBODY = "unknown"  # the owner of rows that name none
 class LabelledRows:
     """The rows that have a label. ``kept_R``: their places among the rows of all tables; ``label``: the names of the
     columns to predict; ``part_R``: train, val or test; ``group_R``: which stay together; ``digest_R``: what they are
-    drawn by, unless an older format draws them by their place."""
+    drawn by."""
 
     kept_R: np.ndarray
     source_R: np.ndarray
@@ -65,8 +63,7 @@ class LabelledRows:
 
 
 def label_rows(
-    sources: Sequence[Source], columns: Sequence[Column], group: str | None, where: str, rules: int = FORMAT,
-    values: Values | None = None,
+    sources: Sequence[Source], columns: Sequence[Column], group: str | None, where: str, values: Values | None = None,
 ) -> LabelledRows:  # fmt: skip
     """Keep the rows that have a label, and give each its target, its part (train, val or test), group and owner.
 
@@ -87,7 +84,7 @@ def label_rows(
     labels_R = labels_R[kept_R]
 
     # 2. Find the rows that must stay together, and the digests by which rows are drawn.
-    digest_R = digest_rows(tables, columns, values or {})[kept_R] if Rules(rules).has_draw_by_content else None
+    digest_R = digest_rows(tables, columns, values or {})[kept_R]
     group_column = next((column for column in columns if column.name == group), None)
     group_name_R = None
     group_R = None
@@ -104,7 +101,7 @@ def label_rows(
     part_R = read_parts(sources, split=[column for column in columns if column.kind == "split"])[kept_R]
     if "train" not in part_R:
         raise UsageError(f"table: no row of {where} with a label is for training: add such rows")
-    if Rules(rules).has_annotations and label_columns[0].kind == "classes":
+    if label_columns[0].kind == "classes":
         labels_R, spelling_notes = match_held_out_classes(labels_R, part_R)
         notes += spelling_notes
     has_given_test = "test" in part_R
@@ -174,18 +171,14 @@ def read_parts(sources: Sequence[Source], split: Sequence[Column]) -> np.ndarray
 
 
 def draw_test_rows(
-    part_R: np.ndarray, strata_R: Tensor, group_R: np.ndarray | None, digest_R: np.ndarray | None = None,
+    part_R: np.ndarray, strata_R: Tensor, group_R: np.ndarray | None, digest_R: np.ndarray,
     copy_group_R: np.ndarray | None = None,
 ) -> tuple[np.ndarray, str]:  # fmt: skip
     """Return the parts with a fifth of each class for testing, always the same and in whole groups, and a note.
-    ``copy_group_R``: of rows that are images. Without digests, rows are drawn by their place, as before format 9."""
+    ``copy_group_R``: of rows that are images."""
     train = np.flatnonzero(part_R == "train")
     strata_n = strata_R[train]
-    if digest_R is None and group_R is None:
-        drawn = train[holdout.split_validation(strata_n, TEST_SHARE, seed=0)[1].numpy()]
-    elif digest_R is None:
-        drawn = train[holdout.split_groups(strata_n, torch.as_tensor(group_R)[train], TEST_SHARE, seed=0)[1].numpy()]
-    elif group_R is None:
+    if group_R is None:
         copy_group_n = None if copy_group_R is None else copy_group_R[train]
         drawn = train[holdout.draw_test_set(strata_n.numpy(), digest_R[train], TEST_SHARE, copy_group_n)]
     else:
@@ -217,6 +210,3 @@ def read_owners(column: Column, cells_R: pd.Series, is_test_R: np.ndarray) -> tu
     test_owner_m = owner_R[is_test_R] if bool((owner_R >= 0).all()) else None
     owners = Owners(owner_R[~is_test_R], tuple(names_G), test_owner_m=test_owner_m)
     return owners, tuple(name_R[is_test_R]), notes
-
-
-forward_names(__name__)

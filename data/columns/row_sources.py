@@ -21,17 +21,17 @@ from decentralized.data.labelling.column_roles import ColumnRoles, RoleRequest, 
 from decentralized.data.labelling.sample_list import PARTS
 from decentralized.data.labelling.table_parts import find_table_parts, leave_out_other_splits
 from decentralized.data.tables import table_files
+from decentralized.data.tables.cell_style import USUAL_STYLE, CellStyle
 from decentralized.data.tables.earlier_runs import leave_out_runs
 from decentralized.data.tables.folder_columns import add_folder_columns, read_folder_columns
 from decentralized.data.tables.headers import name_table
-from decentralized.data.tables.nested_cells import hold_cells
+from decentralized.data.tables.nested_cells import hold_cells, write_cell
 from decentralized.data.tables.nested_columns import unpack_vectors
 from decentralized.data.tables.notation import write_cells
 from decentralized.data.tables.table_files import Table
 from decentralized.data.tables.unread_files import is_data_table, say_unread
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.notes import NoteKind, get_kind
-from decentralized.utils.stored.formats import FORMAT, Rules
 
 SUBMISSION = re.compile(r"submission", re.IGNORECASE)  # the form of an answer, on Kaggle
 EXACT = 2**53  # whole numbers that a float64 tells apart
@@ -52,30 +52,29 @@ class Source:
         return [f"{self.place} {row}" for row in (self.table.line_R if self.names is None else self.names)]
 
 
-def read_sources(path: Path, labels: Collection[str], rules: int = FORMAT) -> tuple[list[Source], list[str]]:
+def read_sources(path: Path, labels: Collection[str]) -> tuple[list[Source], list[str]]:
     """Return the tables of a file or a folder, and notes. ``labels``: what the column to predict may be called."""
-    files, notes = ([path], []) if path.is_file() else _find_tables(path, Rules(rules))
+    files, notes = ([path], []) if path.is_file() else _find_tables(path)
     files, side_files = _list_data_files(path, files)
-    if Rules(rules).has_longer_part_names and path.is_dir():
-        files, split_notes = leave_out_other_splits(path, files, rules)
+    if path.is_dir():
+        files, split_notes = leave_out_other_splits(path, files)
         notes += split_notes
     has_only_txt = all(file.suffix.lower() == ".txt" for file in files)
     sources = []
     for file in files:
         try:
-            table = name_table(table_files.read_table(file, rules=rules), labels, rules=rules)
+            table = name_table(table_files.read_table(file), labels)
         except UsageError:
             if file.suffix.lower() != ".txt" or has_only_txt:
                 raise
             side_files.append(file)  # a text beside real tables probably describes them
         else:
-            sources.append(_make_source(table, file, path, rules))
+            sources.append(_make_source(table, file, path))
     if side_files:
         notes.append(f"files beside the tables are left out: {listed([file.name for file in side_files], most=3)}")
-    if Rules(rules).has_longer_part_names:
-        parts, part_notes = find_table_parts(path, [source.table for source in sources])
-        sources = [replace(source, part=part) for source, part in zip(sources, parts, strict=True)]
-        notes += part_notes
+    parts, part_notes = find_table_parts(path, [source.table for source in sources])
+    sources = [replace(source, part=part) for source, part in zip(sources, parts, strict=True)]
+    notes += part_notes
     return sources, notes
 
 
@@ -85,9 +84,8 @@ def prepare_sources(sources: Sequence[Source], request: RoleRequest) -> tuple[li
     options = request.options
     sources, notes = annotate_sources(sources, request)
     label_names = request.label_names
-    if request.kind == "features" or options.rules.has_column_roles:
-        label_names = request.named_labels or decide_roles([source.table for source in sources], request).labels
-    if request.kind == "features" and options.rules.has_nested_cells:
+    label_names = request.named_labels or decide_roles([source.table for source in sources], request).labels
+    if request.kind == "features":
         left_out = [*request.list_stated(LEFT_OUT), *list_ignored(options), options.checked_column or ""]
         sources = [replace(source, table=unpack_vectors(source.table, left_out)) for source in sources]
     sources, match_notes = match_sources(sources, label_names)
@@ -120,29 +118,27 @@ def _list_data_files(path: Path, files: list[Path]) -> tuple[list[Path], list[Pa
     return (data_files, side_files) if data_files else (files, [])
 
 
-def _make_source(table: Table, file: Path, path: Path, rules: int) -> Source:
+def _make_source(table: Table, file: Path, path: Path) -> Source:
     """Return a table with what its place below ``path`` says: its part, and columns that its folders name."""
     inside = file.relative_to(path) if path.is_dir() else Path(file.name)
-    if Rules(rules).has_folder_columns:
-        table = add_folder_columns(table, read_folder_columns(inside))
+    table = add_folder_columns(table, read_folder_columns(inside))
     words = [file.stem, *inside.parts[:-1]] if path.is_dir() else []
     part = next((PARTS[word.lower()] for word in words if word.lower() in PARTS), "")
     return Source(table, f"{displayable(str(inside))}, line", part)
 
 
-def _find_tables(folder: Path, rules: Rules) -> tuple[list[Path], list[str]]:
+def _find_tables(folder: Path) -> tuple[list[Path], list[str]]:
     """Return the tables of a folder with the texts about them, and notes. ARFF and .data count without others, and so
     do JSON, Arrow and packed files."""
     files, others = find_files(folder, frozenset((*table_files.SUFFIXES, *table_files.RARE_SUFFIXES)))
-    names = files + others if rules.has_record_files else files
-    names, notes = leave_out_runs(folder, names) if rules.has_separate_rows else (names, [])
+    names = files + others
+    names, notes = leave_out_runs(folder, names)
     usual = set(files)
     candidates = [Path(name) for name in names if not is_about(name)]
     tables = table_files.choose_tables(file for file in candidates if str(file) in usual)
     if all(file.suffix.lower() == ".txt" for file in tables):
         tables = [file for file in candidates if str(file) not in usual and is_data_table(file)] or tables
-    if rules.has_record_files:
-        notes += say_unread(sorted(set(candidates) - set(tables)), tables)
+    notes += say_unread(sorted(set(candidates) - set(tables)), tables)
     return tables + list(map(Path, filter(is_about, names))), notes
 
 
@@ -224,7 +220,7 @@ def join_cells(tables: Sequence[Table], column: Column) -> pd.Series:
     return pd.concat(map(write_cells, parts) if len({part.dtype for part in parts}) > 1 else parts, ignore_index=True)
 
 
-def tabulate_frame(frame: pd.DataFrame, rules: int = FORMAT) -> Table:
+def tabulate_frame(frame: pd.DataFrame, style: CellStyle = USUAL_STYLE) -> Table:
     """Return a DataFrame as a table with names and declared types: numbers stay floats, and all else becomes text.
     Raises UsageError where two columns have one name."""
     names = [table_files.one_line(str(name)) or f"column {k + 1}" for k, name in enumerate(frame.columns)]
@@ -232,11 +228,11 @@ def tabulate_frame(frame: pd.DataFrame, rules: int = FORMAT) -> Table:
         twice = next(name for name in names if names.count(name) > 1)
         raise UsageError(f"the column {twice!r} of the DataFrame is duplicated: rename or delete one.")
     frame = frame.set_axis(names, axis=1).reset_index(drop=True)
-    cells = pd.DataFrame({name: _convert_column(frame[name], Rules(rules)) for name in names}, index=frame.index)
+    cells = pd.DataFrame({name: _convert_column(frame[name], style) for name in names}, index=frame.index)
     return Table(Path("the DataFrame"), cells, np.arange(len(frame)), "", types=table_files.find_types(frame))
 
 
-def _convert_column(column: pd.Series, rules: Rules) -> pd.Series:
+def _convert_column(column: pd.Series, style: CellStyle) -> pd.Series:
     kind = column.dtype.kind
     if kind == "m":
         return column.dt.total_seconds()
@@ -244,10 +240,10 @@ def _convert_column(column: pd.Series, rules: Rules) -> pd.Series:
         return pd.Series(column.to_numpy(np.float32, na_value=np.nan))
     if kind == "f" or kind in "iu" and not (column.abs() > EXACT).any():
         return pd.Series(column.to_numpy(np.float64, na_value=np.nan))
-    if kind in "OS" and table_files.has_nested_values(column, rules):
+    if kind in "OS" and table_files.has_nested_values(column, style):
         return pd.Series(hold_cells(column), dtype=object)
     try:
         codes_R, values_D = pd.factorize(column)
     except TypeError:  # lists and the like
         codes_R, values_D = np.arange(len(column)), column
-    return pd.Series(np.array([*map(table_files.write_cell, values_D), ""], dtype=object)[codes_R], dtype=object)
+    return pd.Series(np.array([*map(write_cell, values_D), ""], dtype=object)[codes_R], dtype=object)

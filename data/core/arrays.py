@@ -7,26 +7,16 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from torch import Tensor
 
 from decentralized.data.tasks.task import Task
 from decentralized.utils.config.data_flags import SMALLEST_IMAGE, ReaderFlags
-from decentralized.utils.config.fields import fix_order
-from decentralized.utils.stored.formats import FORMAT, Rules
-
-if TYPE_CHECKING:
-    InOrder = object
-else:  # as released; new options follow
-    InOrder = fix_order("""
-        image_size download progress history horizon seconds target_column sites date_order decimal_mark find_missing
-        rules image_fit sample_rate language tokenizer vocabulary context text_column label_column owner_column
-    """)
 
 
 @dataclass(frozen=True)
-class ReadOptions(ReaderFlags, InOrder):
+class ReadOptions(ReaderFlags):
     """Hold the options that a reader of data gets.
 
     Most options are the flags of ``ReaderFlags`` (utils/config/data_flags.py). None means that the reader detects the
@@ -34,7 +24,6 @@ class ReadOptions(ReaderFlags, InOrder):
 
     - ``tokenizer``: a value that :mod:`data.readers.tokens` accepts, or 'bpe'.
     - ``seconds``: the longest audio clip (--sound_seconds).
-    - ``rules``: the format that the run follows.
     - ``language``: whether texts are for a language model, which predicts the next token instead of a class.
     - ``known_columns``: the columns that a model knows if it is trained further.
     - ``may_have_one_class``: whether a single class folder is allowed, because other owners have the other classes.
@@ -47,7 +36,6 @@ class ReadOptions(ReaderFlags, InOrder):
 
     progress: bool = True
     seconds: float = 3.0
-    rules: Rules = Rules(FORMAT)
     language: bool = False
     known_columns: Sequence[Mapping[str, Any]] = ()
     may_have_one_class: bool = False
@@ -56,9 +44,6 @@ class ReadOptions(ReaderFlags, InOrder):
     checked_column: str | None = None
     checked_classes: Sequence[str] = ()
     stand_ins: Mapping[str, str] | None = None
-
-    def __post_init__(self) -> None:
-        object.__setattr__(self, "rules", Rules(self.rules))
 
     def is_left_small(self, height: int, width: int) -> bool:
         """Return whether images that all have this size are not resized."""

@@ -14,8 +14,8 @@ from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.wording import count_noun
 
 OTHER_CAUSES = (
-    "If the reviewed run had --checked_labels, repeat that flag. If it is from an older version, add --rules with its "
-    "format (config.json has it). If a table has changed, its lines now name other rows: check a new run"
+    "If the reviewed run had --checked_labels, repeat that flag. If a table has changed, or an older version has read "
+    "it, its lines may now name other rows: check a new run"
 )
 
 

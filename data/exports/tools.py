@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import replace
 
-from decentralized.data.annotations import legacy
 from decentralized.data.core.arrays import ReadOptions
 from decentralized.data.exports import doccano, label_studio, prodigy
 from decentralized.data.tables.table_files import Table
@@ -13,9 +12,6 @@ from decentralized.data.tables.table_files import Table
 
 def read_exports(tables: Sequence[Table], options: ReadOptions) -> tuple[list[Table], list[str]]:
     """Return tables with names, of which the exports are plain and know their roles, and notes."""
-    if not options.rules.has_tool_readers:
-        pairs = [legacy.unpack_label_studio(table, options.label_column) for table in tables]
-        return [table for table, _ in pairs], [note for _, notes in pairs for note in notes]
     tables = [label_studio.read_export(one, options.label_column) or prodigy.read_export(one) or one for one in tables]
     tables = find_members(tables)
 

@@ -29,7 +29,6 @@ import pandas as pd
 from decentralized.data.annotations import label_copies
 from decentralized.data.core.arrays import ReadOptions
 from decentralized.data.core.file_search import listed
-from decentralized.data.labelling import legacy
 from decentralized.data.labelling.label_columns import has_fractions, has_words
 from decentralized.data.labelling.label_targets import read_flags
 from decentralized.data.labelling.sample_list import PART_COLUMNS, PARTS
@@ -132,26 +131,20 @@ def decide_roles(tables: Sequence[Table], request: RoleRequest, row_names: Seque
     labels, other_labels = choose_labels(names, request, taken, export)
 
     # 2. The other columns get roles by their names.
-    if not options.rules.has_column_roles and request.kind != "features":
-        taken = set()
     free = [name for name in names if name not in taken and name not in labels]
     part = part or _find_part(tables, free, request.kind)
     bookkeeping = _list_bookkeeping(export, [name for name in free if name != part]) if export else ()
     free = [name for name in free if name not in bookkeeping]
     if request.kind == "pixels":
         contents = _find_pixels(free, options)
-    elif options.rules.has_column_roles:
+    else:
         contents = find_names(names if options.text_column else free, request.content_names)[:1]
         owner = owner or find_name(free, OWNER_COLUMNS if request.kind == "texts" else ())
-    else:
-        contents, owner = legacy.find_contents(names, request.content_names, owner, OWNER_COLUMNS, request.kind)
     notes = _say_label(labels, other_labels, request)
     roles = ColumnRoles(labels, other_labels, checked, part, group, owner, contents, ignored, bookkeeping, notes)
 
     # 3. Their cells may show that they hold labels too.
-    has_images = request.kind in ("pixels", "media")
-    has_copies = options.rules.has_column_roles if has_images else options.rules.has_label_copies
-    if not row_names or roles.label is None or not has_copies:
+    if not row_names or roles.label is None:
         return roles
     used = {part, owner, *contents}
     return _add_label_copies(roles, tables, [name for name in free if name not in used], request, row_names)
@@ -165,9 +158,6 @@ def choose_labels(
     if flag is None and request.named_labels:
         stated = find_names(names, request.named_labels)
         return tuple(name for name in names if name in stated), ()
-    if not request.options.rules.has_column_roles:
-        labels = legacy.choose_labels(names, flag, request.label_names, request.kind)
-        return labels, tuple(name for name in find_names(names, request.label_names) if name not in labels)
     if flag is not None:
         wanted = split_names([flag], names)
         has_all = all(find_name(names, [name]) for name in wanted)
@@ -191,36 +181,31 @@ def _list_usual_labels(request: RoleRequest, may_have_x: bool) -> Sequence[str]:
     """Return the usual names of a label column, the best one first."""
     if request.usual_labels:
         return request.usual_labels
-    if not request.options.rules.has_column_roles:
-        return legacy.LABELS_BY_KIND[request.kind]
     names = [name for name in (*LABEL_NAMES, *TOPIC_NAMES) if name != "y" or not may_have_x]
     if request.kind in ("files", "media"):  # as in ESC-50, whose target only numbers the names in category
         names.sort(key=lambda name: name == "target")
     return names if request.kind in ("texts", "files") else [*names, *OUTCOME_NAMES]
 
 
-def find_fitting_column(cells: pd.DataFrame, names: Sequence[str] | None, file: Path) -> int | None:
+def find_fitting_column(cells: pd.DataFrame, names: Sequence[str], file: Path) -> int | None:
     """Return the only column that has as few different cells as labels have; None where there is none. Raises
-    UsageError where there are several. ``names``: None in older formats, which left out such tables and took
-    measurements for labels."""
-    fitting = [k for k in cells if 2 <= cells[k].nunique() <= len(cells) / 2]
-    if names is not None:
-        fitting = [k for k in fitting if not has_fractions(cells[k])]
-        in_words = [k for k in fitting if has_words(cells[k])]
-        if len(in_words) == 1 and len(read_flags(cells[fitting]).columns) < 2:
-            fitting = in_words
-        if len(fitting) > 1:
-            raise UsageError(
-                f"{file} names the files, but several of its columns may have the labels "
-                f"({listed([names[k] for k in fitting], most=6)}): choose one with --label_column, or several of 1 and "
-                "0 with commas between them"
-            )
-    return fitting[0] if len(fitting) == 1 else None
+    UsageError where there are several."""
+    fitting = [k for k in cells if 2 <= cells[k].nunique() <= len(cells) / 2 and not has_fractions(cells[k])]
+    in_words = [k for k in fitting if has_words(cells[k])]
+    if len(in_words) == 1 and len(read_flags(cells[fitting]).columns) < 2:
+        fitting = in_words
+    if len(fitting) > 1:
+        raise UsageError(
+            f"{file} names the files, but several of its columns may have the labels "
+            f"({listed([names[k] for k in fitting], most=6)}): choose one with --label_column, or several of 1 and "
+            "0 with commas between them"
+        )
+    return fitting[0] if fitting else None
 
 
 def _say_label(labels: Sequence[str], other_labels: Sequence[str], request: RoleRequest) -> tuple[str, ...]:
     """Name the label column and its rivals. Without a rival, the readers of features and media name it themselves."""
-    if not labels or request.options.language or not request.options.rules.has_column_roles:
+    if not labels or request.options.language:
         return ()
     if not other_labels and request.kind in ("features", "media"):
         return ()
@@ -280,7 +265,7 @@ def _find_pixels(names: Sequence[str], options: ReadOptions) -> tuple[str, ...]:
     """Return the column with all pixels of an image, or the column of each pixel."""
     if whole := find_names(names, ["pixels"]):
         return whole
-    for pattern in (NAMED_PIXEL, NUMBERED_PIXEL) if options.rules.has_column_roles else (NUMBERED_PIXEL,):
+    for pattern in (NAMED_PIXEL, NUMBERED_PIXEL):
         pixels = tuple(name for name in names if pattern.fullmatch(plain_name(name)))
         if len(pixels) >= FEWEST_PIXELS:
             return pixels

@@ -22,15 +22,13 @@ from decentralized.data.labelling.part_names import name_all_parts, name_parts, 
 from decentralized.data.labelling.sample_list import PARTS, Found, Kind, Sample, get_stem
 from decentralized.data.labelling.sample_parts import divide
 from decentralized.data.tables.earlier_runs import leave_out_runs
-from decentralized.former_names import forward_names
 from decentralized.utils.errors import UsageError
-from decentralized.utils.stored.formats import Rules
 
 NO_CLASS = re.compile(r"_.*_")  # folders that are none: the _background_noise_ of Speech Commands
 
 
 def labelled_files(
-    path: Path, kind: Kind, rules: int, label_column: str | None = None, may_have_one_class: bool = False
+    path: Path, kind: Kind, label_column: str | None = None, may_have_one_class: bool = False
 ) -> Found:
     """The files of ``path`` with their labels and parts: those for training (and validation) first, then those for
     testing, each by label and path. ``label_column``: of a table that names them. Raises UsageError where that is not
@@ -39,34 +37,33 @@ def labelled_files(
         raise UsageError(f"{kind.dataset}: {path} is a file without {kind.many}: give the folder that contains them")
     if not path.is_dir():
         raise UsageError(f"{kind.dataset}: the folder {path} does not exist; {_expected(path, kind)}")
-    found = _walk(path, kind, rules)
-    if Rules(rules).has_separate_rows:  # the plots of a run would become a class
-        kept, run_notes = leave_out_runs(path, [sample.file for sample in found.samples])
-        kept_files = set(kept)
-        found.samples = [sample for sample in found.samples if sample.file in kept_files]
-        found.notes += run_notes
-    if Rules(rules).has_labels_as_values:
-        found.samples = [replace(one, label=unicodedata.normalize("NFC", one.label)) for one in found.samples]
+    found = _walk(path, kind)
+    # The plots of a run would become a class.
+    kept, run_notes = leave_out_runs(path, [sample.file for sample in found.samples])
+    kept_files = set(kept)
+    found.samples = [sample for sample in found.samples if sample.file in kept_files]
+    found.notes += run_notes
+    found.samples = [replace(one, label=unicodedata.normalize("NFC", one.label)) for one in found.samples]
     if not found.samples:
         there = f", but {count_endings(found.others)}: {kind.convert}" if found.others else ""
         raise UsageError(f"{kind.dataset}: {path} contains no {kind.many}{there}; {_expected(path, kind)}")
     folders = {sample.label for sample in found.samples if sample.label}
     alike = len({re.sub(r"\d+$", "", name) for name in folders}) == 1  # fold1, fold2: a table may know the classes
-    alike |= Rules(rules).has_labels_by_folder and all(map(find_parts, folders))  # train_images, test_images
+    alike |= all(map(find_parts, folders))  # train_images, test_images
     has_parts = any(sample.part for sample in found.samples)
-    folder_parts = name_all_parts(folders) if Rules(rules).has_longer_part_names and not has_parts else {}
+    folder_parts = name_all_parts(folders) if not has_parts else {}
     if folder_parts:
         found.samples = [replace(one, part=folder_parts.get(one.label, "")) for one in found.samples]
     may_use_tables = not folders or alike or bool(folder_parts) or label_column is not None
     is_labelled = (
-        (may_use_tables and _label_by_tables(path, found, kind, rules, label_column))
+        (may_use_tables and _label_by_tables(path, found, kind, label_column))
         or _label_without_tables(found, kind, folder_parts)
         or (may_have_one_class and _label_by_only_folder(found, path, kind))
     )
     if not is_labelled:
-        raise _no_labels(found, path, kind, rules)
-    divide(path, found, kind, rules=rules)
-    reasons = _explain_tables(found, kind, rules)
+        raise _no_labels(found, path, kind)
+    divide(path, found, kind)
+    reasons = _explain_tables(found, kind)
     found.skipped += [f"{displayable(os.path.relpath(file, path))} ({reason})" for file, reason in reasons.items()]
     found.others = [file for file in found.others if file not in reasons]
     found.skipped += kind.say_others(found.others)
@@ -90,20 +87,18 @@ def count_endings(files: list[str]) -> str:
 # ---- folders -----------------------------------------------------------------------------------------------------
 
 
-def _walk(path: Path, kind: Kind, rules: int) -> Found:
+def _walk(path: Path, kind: Kind) -> Found:
     """All files, with the labels and parts that folders name."""
     folders, others = entries(path)
     parts = [(folder, PARTS[folder.name.lower()]) for folder in folders if folder.name.lower() in PARTS]
-    longer = _find_longer_parts(folders) if Rules(rules).has_longer_part_names else {}
+    longer = _find_longer_parts(folders)
     parts += longer.items()
     if all(part != "train" for _, part in parts):
-        return _classes(path, "", kind, rules)
-    if not Rules(rules).has_further_parts:
-        parts = [(folder, part) for folder, part in parts if folder.name in ("train", "test")]
+        return _classes(path, "", kind)
     found = Found([], others, notes=say_parts({folder.name: part for folder, part in parts}))
     for folder, part in parts:
-        unpacked = _skip_repeated_name(folder) if Rules(rules).has_longer_part_names else folder
-        inner = _classes(unpacked, part, kind, rules)
+        unpacked = _skip_repeated_name(folder)
+        inner = _classes(unpacked, part, kind)
         found.samples += inner.samples
         found.others += inner.others
         found.skipped += inner.skipped
@@ -142,7 +137,7 @@ def _skip_repeated_name(folder: Path) -> Path:
     return inner_folders[0] if [one.name for one in inner_folders] == [folder.name] else folder
 
 
-def _classes(path: Path, part: str, kind: Kind, rules: int) -> Found:
+def _classes(path: Path, part: str, kind: Kind) -> Found:
     """The files in the class folders of ``path``, and those beside them. A single folder that holds all files is no
     class but what an archive was packed in: its folders are looked at instead."""
     folders, beside = entries(path)
@@ -152,7 +147,7 @@ def _classes(path: Path, part: str, kind: Kind, rules: int) -> Found:
     others = [file for file in beside if file not in loose]
     notes = _say_without(within, kind)
     if not part and len(holding) == 1 and not loose:
-        inner = _walk(holding[0], kind, max(rules, Rules.before("has_longer_part_names")))
+        inner = _walk(holding[0], kind)
         rest = [file for folder, (_, rest) in within.items() if folder != holding[0] for file in rest]
         notes = [f"{note}; only {displayable(holding[0].name)} is read" for note in notes]
         return replace(inner, others=inner.others + others + rest, notes=notes + inner.notes)
@@ -189,22 +184,22 @@ def entries(folder: Path) -> tuple[list[Path], list[str]]:
 # ---- labels of files that lie in no class folder -----------------------------------------------------------------
 
 
-def _label_by_tables(path: Path, found: Found, kind: Kind, rules: int, label_column: str | None) -> bool:
+def _label_by_tables(path: Path, found: Found, kind: Kind, label_column: str | None) -> bool:
     """Label the files by tables among the others, and return whether these name the labels."""
     if not found.others:
         return False
     from decentralized.data.labelling.label_tables import label_by_tables  # loads pandas
 
-    return label_by_tables(path, found, kind, rules, label_column)
+    return label_by_tables(path, found, kind, label_column)
 
 
-def _explain_tables(found: Found, kind: Kind, rules: int) -> dict[str, str]:
+def _explain_tables(found: Found, kind: Kind) -> dict[str, str]:
     """Say of each table among the other files why it gives no labels."""
-    if not found.others or not Rules(rules).has_record_files:
+    if not found.others:
         return {}
     from decentralized.data.labelling.unused_tables import explain_unused_tables  # loads pandas
 
-    return explain_unused_tables(found, kind, rules)
+    return explain_unused_tables(found, kind)
 
 
 def _label_without_tables(found: Found, kind: Kind, folder_parts: Mapping[str, str]) -> bool:
@@ -250,10 +245,10 @@ def _label_by_only_folder(found: Found, path: Path, kind: Kind) -> bool:
     return True
 
 
-def _no_labels(found: Found, path: Path, kind: Kind, rules: int) -> UsageError:
+def _no_labels(found: Found, path: Path, kind: Kind) -> UsageError:
     """Return the refusal of files without labels, which says why a table beside them gives none."""
     start = f"{kind.dataset}: no labels found for the {kind.many} in {path}"
-    for file, reason in _explain_tables(found, kind, rules).items():
+    for file, reason in _explain_tables(found, kind).items():
         return UsageError(f"{start}: {displayable(os.path.relpath(file, path))} is not used ({reason})")
     names = [folder.name for folder in entries(path)[0]]
     parts = [name for name in names if name.lower() in PARTS]
@@ -265,6 +260,3 @@ def _no_labels(found: Found, path: Path, kind: Kind, rules: int) -> UsageError:
         f"{start}: there are no folders of two or more classes, no table of labels and no labels in the file names; "
         f"{kind.advice}"
     )
-
-
-forward_names(__name__)

@@ -27,7 +27,6 @@ from decentralized.data.tables.notation import (
     write_cells,
 )
 from decentralized.data.tables.table_files import plain_name
-from decentralized.former_names import forward_names
 
 AGREEING = 0.2  # Cohen's kappa of the columns of two annotators, at least
 WHOLE = re.compile(r"([+-]?\d+)(?:[.,]0*)?")  # pandas writes 1 as 1.0 where another value of the column is missing
@@ -58,15 +57,15 @@ def read_owners(names: Sequence[str], missing: Collection[str] = UNKNOWN) -> tup
     return owners_R.tolist(), [f"owners that differ only in spelling are one: {listed(rarer, most=3)}"] * bool(rarer)
 
 
-def normalize_labels(labels: Sequence[str], is_minus_missing: bool = True) -> list[str]:
+def normalize_labels(labels: Sequence[str]) -> list[str]:
     """Return the labels, '' where there is none. Where all are whole numbers, 1.0 is 1, words such as NaN say that a
-    sample has no label, and so does -1 beside 0 if ``is_minus_missing``, as in texts of Hugging Face."""
+    sample has no label, and so does -1 beside 0, as in texts of Hugging Face."""
     plain = [unicodedata.normalize("NFC", label).strip() for label in labels]
     numbers = {label: WHOLE.fullmatch(label) for label in set(plain) if label.lower() not in MISSING}
     if not numbers or not all(numbers.values()):
         return plain
     values = {label: str(int(found[1])) for label, found in numbers.items() if found}
-    if is_minus_missing and {"0", "-1"} <= set(values.values()):  # as Hugging Face marks a missing label
+    if {"0", "-1"} <= set(values.values()):  # as Hugging Face marks a missing label
         values = {label: "" if value == "-1" else value for label, value in values.items()}
     return [values.get(label, "") for label in plain]
 
@@ -122,6 +121,3 @@ def has_fractions(column: pd.Series) -> bool:
     values_R = min((numbers(column, mark)[0] for mark in ".,"), key=lambda values: (~np.isfinite(values)).sum())
     known_R = values_R[np.isfinite(values_R)]
     return len(known_R) > len(column) / 2 and bool((known_R != known_R.round()).any())
-
-
-forward_names(__name__)

@@ -11,7 +11,7 @@ from pathlib import Path
 from decentralized.data.core.file_search import displayable, listed, say_skipped
 from decentralized.data.labelling import sample_list
 from decentralized.data.labelling.file_index import FileIndex
-from decentralized.data.labelling.label_columns import normalize_labels, read_classes
+from decentralized.data.labelling.label_columns import read_classes
 from decentralized.data.labelling.part_names import MistypedPart, name_parts, say_parts
 from decentralized.data.labelling.sample_list import Found, Kind, Sample
 from decentralized.data.labelling.table_of_files import (
@@ -22,36 +22,33 @@ from decentralized.data.labelling.table_of_files import (
     read_rows_of_files,
 )
 from decentralized.data.tables.table_files import plain_name, suffix_of
-from decentralized.former_names import forward_names
 from decentralized.utils.errors import UsageError
-from decentralized.utils.stored.formats import Rules
 from decentralized.utils.wording import count_noun
 
 CHECKED = re.compile(r"clean|checked|gold|verified|expert|correct", re.IGNORECASE)  # in the name of a table
 Tables = dict[str, dict[str, Sample]]  # the row of each file, by the table that has it
 
 
-def label_by_tables(path: Path, found: Found, kind: Kind, rules: int, label_column: str | None) -> bool:
+def label_by_tables(path: Path, found: Found, kind: Kind, label_column: str | None) -> bool:
     """Label the files where tables among the others do so for half of them, and return whether they do. Raises
     UsageError where a table names the files, but not clearly their labels."""
     stems = {sample_list.get_stem(sample.file) for sample in found.samples}
     index = None
-    if len(stems) < len(found.samples) and Rules(rules).has_labels_by_folder:
+    if len(stems) < len(found.samples):
         index = FileIndex(path, [sample.file for sample in found.samples])
     get_key: Callable[[str], str] = str if index else sample_list.get_stem
     submissions = [file for file in found.others if sample_list.SUBMISSION.match(os.path.basename(file))]
     found.skipped += say_skipped(submissions, "its labels are examples", "tables with examples of labels")
     found.others = [file for file in found.others if file not in submissions]
-    usual, further = list_label_tables(found.others, rules)
-    tables, notes, errors = _read_tables(path, usual, stems, rules, label_column, index)
+    usual, further = list_label_tables(found.others)
+    tables, notes, errors = _read_tables(path, usual, stems, label_column, index)
     if further and not tables:
-        tables, notes, further_errors = _read_tables(path, further, stems, rules, label_column, index)
+        tables, notes, further_errors = _read_tables(path, further, stems, label_column, index)
         errors += further_errors if label_column is not None else []  # else the names of the files may have labels
-    if Rules(rules).has_longer_part_names:
-        tables = _rank_tables(_add_table_parts(tables, notes), notes)
+    tables = _rank_tables(_add_table_parts(tables, notes), notes)
     named = [pair for table in tables.values() for pair in table.items() if pair[0]]
     rows = dict(sorted(named, key=lambda pair: bool(pair[1].label)))  # an empty label replaces none
-    is_asked = bool(rows) and label_column is not None and Rules(rules).has_record_files
+    is_asked = bool(rows) and label_column is not None
     if (2 * len(rows) < len(stems) and not is_asked) or (len(stems) < len(found.samples) and not index):
         if errors and (label_column is not None or not any(sample.label for sample in found.samples)):
             raise errors[0]
@@ -62,15 +59,14 @@ def label_by_tables(path: Path, found: Found, kind: Kind, rules: int, label_colu
     found.notes += [f"labels are read from {names}{of_columns}", *notes]
     unknown = [sample.file for sample in found.samples if get_key(sample.file) not in rows]
     found.skipped += say_skipped(unknown, f"not in {names}", f"{kind.many} that are not in {names}")
-    if Rules(rules).has_labels_as_values:
-        labelled, of_labels = normalize_rows(rows, rules)
-        found.notes += of_labels
-        unlabelled = rows.keys() - labelled.keys()
-        without = [sample.file for sample in found.samples if get_key(sample.file) in unlabelled]
-        found.skipped += say_skipped(without, "without a label", f"{kind.many} without a label")
-        rows = labelled
+    labelled, of_labels = normalize_rows(rows)
+    found.notes += of_labels
+    unlabelled = rows.keys() - labelled.keys()
+    without = [sample.file for sample in found.samples if get_key(sample.file) in unlabelled]
+    found.skipped += say_skipped(without, "without a label", f"{kind.many} without a label")
+    rows = labelled
     known = [sample for sample in found.samples if get_key(sample.file) in rows]
-    if Rules(rules).has_one_table_path and not any(sample.part for sample in known):
+    if not any(sample.part for sample in known):
         rows = complete_parts(rows, names, found.notes)
     found.samples = choose_parts_of_files(known, [rows[get_key(one.file)] for one in known], names, found.notes)
     found.others = [file for file in found.others if file not in tables]
@@ -79,7 +75,7 @@ def label_by_tables(path: Path, found: Found, kind: Kind, rules: int, label_colu
 
 
 def _read_tables(
-    path: Path, files: Sequence[str], stems: set[str], rules: int, label_column: str | None, index: FileIndex | None
+    path: Path, files: Sequence[str], stems: set[str], label_column: str | None, index: FileIndex | None
 ) -> tuple[Tables, list[str], list[UsageError]]:
     """Return the rows of the files that are tables of labels, notes, and what is wrong with those that seem meant."""
     tables: Tables = {}
@@ -87,17 +83,17 @@ def _read_tables(
     readable = {}
     for file in files:
         try:
-            readable[file] = read_label_table(Path(file), stems, rules, label_column)
+            readable[file] = read_label_table(Path(file), stems, label_column)
         except UsageError as error:
-            is_meant = Rules(rules).has_one_table_path and "label" in os.path.basename(file).lower()
+            is_meant = "label" in os.path.basename(file).lower()
             errors += [error] if is_meant else []  # else it may be about anything
-    for file, table in join_exports(readable, rules).items():
+    for file, table in join_exports(readable).items():
         if table.file != Path(file):  # its rows have joined an earlier export
             tables |= {file: tables[str(table.file)]} if str(table.file) in tables else {}
             continue
         report = TableReport()
         try:
-            rows = read_rows_of_files(table, stems, rules, label_column, index, report)
+            rows = read_rows_of_files(table, stems, label_column, index, report)
         except MistypedPart:
             raise
         except UsageError as error:
@@ -143,15 +139,12 @@ def _rank_tables(tables: Tables, notes: list[str]) -> Tables:
     return ranked
 
 
-def normalize_rows(rows: dict[str, Sample], rules: int) -> tuple[dict[str, Sample], list[str]]:
+def normalize_rows(rows: dict[str, Sample]) -> tuple[dict[str, Sample], list[str]]:
     """Return the rows that have a label, with labels that compare as values, and notes."""
     single = [stem for stem, row in rows.items() if row.findings is None]
     written = [rows[stem].label for stem in single]
-    is_minus_missing = not Rules(rules).has_annotations or "-2" not in written  # a whole table may have only -1
-    if Rules(rules).has_one_table_path:
-        classes, notes = read_classes(written, is_minus_missing)
-    else:
-        classes, notes = normalize_labels(written), []
+    is_minus_missing = "-2" not in written  # a whole table may have only -1
+    classes, notes = read_classes(written, is_minus_missing)
     labels = dict(zip(single, classes, strict=True))
     normal = {stem: replace(row, label=labels.get(stem, row.label)) for stem, row in rows.items()}
     return {stem: row for stem, row in normal.items() if row.label}, notes
@@ -184,6 +177,3 @@ def choose_parts_of_files(
         notes.append(f"fold {last} of {names} is the test set")
         return [replace(sample, part="test" if sample.part == last else "train") for sample in labelled]
     return [replace(sample, part=old.part) for sample, old in zip(labelled, samples, strict=True)]
-
-
-forward_names(__name__)

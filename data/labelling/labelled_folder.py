@@ -32,7 +32,7 @@ def read_folder(path: Path, options: ReadOptions, kind: Kind) -> Arrays:
     called (:mod:`data.labelling.folder_layouts`)."""
     if os.path.lexists(path / MANIFEST):
         return read_manifest(path, options, kind)
-    found = labelled_files(path, kind, options.rules, options.label_column, options.may_have_one_class)
+    found = labelled_files(path, kind, options.label_column, options.may_have_one_class)
     return decode_samples(path, found, options, kind)
 
 
@@ -49,8 +49,6 @@ def decode_samples(path: Path, found: Found, options: ReadOptions, kind: Kind) -
     folder = Path.cwd() if isinstance(files[0], HeldFile) else path  # the name of a held file is relative already
     skipped = (*found.skipped, *kind.say_damaged(folder, files, decoded))
     shown_names = {name: displayable(name) for name in names}
-    if not options.rules.has_draw_by_content:
-        return arrays_of(path, samples, shown_names, decoded, skipped, found.notes)
 
     found.samples = samples
     digest_k = kind.digest_files([sample.file for sample in samples if sample.part != "test"])

@@ -34,12 +34,11 @@ from decentralized.utils.errors import UsageError
 
 def read_manifest(path: Path, options: ReadOptions, kind: Kind) -> Arrays:
     """The files that ``path``/manifest.csv names. Raises UsageError, in one line, for a row that cannot be right."""
-    table, of_cells, unlabelled = manifest_of(path / MANIFEST, options.rules), list[str](), list[str]()
-    if options.rules.has_one_table_path:
-        check_column_flags(list(table.cells), options, "owner_column")
-        if owner := decide_roles([table], RoleRequest("files", options)).owner:
-            table = replace(table, cells=table.cells.drop(columns=owner).assign(group=table.cells[owner]))
-        table, unlabelled, of_cells = _compare_as_values(table)
+    table, of_cells, unlabelled = manifest_of(path / MANIFEST), list[str](), list[str]()
+    check_column_flags(list(table.cells), options, "owner_column")
+    if owner := decide_roles([table], RoleRequest("files", options)).owner:
+        table = replace(table, cells=table.cells.drop(columns=owner).assign(group=table.cells[owner]))
+    table, unlabelled, of_cells = _compare_as_values(table)
     rows, further = checked_rows(table), [name for name in table.cells if name not in COLUMNS]
     read = [f"{MANIFEST}: {', '.join(table.notes)}"] if table.notes else []
     read += [f"unused columns of {MANIFEST}: {listed(further, most=3)}"] if further else []
@@ -78,7 +77,7 @@ def read_manifest(path: Path, options: ReadOptions, kind: Kind) -> Arrays:
         val_n = torch.tensor([row.split == "val" for row in train])
         notes.append(f"the validation set is the rows marked val in manifest.csv ({val_n.sum():,})")
     digest_n = None
-    if val_n is None and options.rules.has_draw_by_content:
+    if val_n is None:
         digest_n = torch.from_numpy(kind.digest_files([str(path / row.file) for row in train]))
     return Arrays(
         decoded.inputs[:n], targets_k[:n], decoded.inputs[n:], targets_k[n:], task, skipped=skipped,

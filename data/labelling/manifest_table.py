@@ -22,7 +22,6 @@ from decentralized.data.core.file_search import displayable
 from decentralized.data.tables.table_files import Table, plain_name, read_table
 from decentralized.utils.errors import UsageError
 from decentralized.utils.files import replaced
-from decentralized.utils.stored.formats import FORMAT, Rules
 
 MANIFEST = "manifest.csv"
 COLUMNS = ("file", "labels", "group", "split", "sha256", "width", "height")
@@ -66,11 +65,10 @@ def checked_rows(table: Table) -> list[Row]:
     return rows
 
 
-def manifest_of(file: Path, rules: int = FORMAT) -> Table:
+def manifest_of(file: Path) -> Table:
     """The table, which may have further columns. Raises UsageError for what is none."""
-    rules = max(rules, Rules.before("has_one_table_path"))  # all older formats read it alike
     try:
-        table = read_table(file, whole=True, rules=rules).with_names([name for name in COLUMNS if name not in OPTIONAL])
+        table = read_table(file, whole=True).with_names([name for name in COLUMNS if name not in OPTIONAL])
     except UsageError as error:
         raise UsageError(f"imagefolder: {error}") from error
     names = [plain_name(name) if plain_name(name) in COLUMNS else name for name in table.cells]

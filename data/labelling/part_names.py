@@ -12,7 +12,6 @@ from decentralized.data.core.file_search import listed
 from decentralized.data.labelling.sample_list import PARTS
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.notes import Note, NoteKind
-from decentralized.utils.stored.formats import Rules
 
 THREE_PARTS = "give train, val and test (as folders, files, a column split or keys of a dictionary)"
 VALIDATION_AS_TEST = Note(
@@ -67,18 +66,16 @@ def name_all_parts(names: Collection[str]) -> dict[str, str]:
     return parts if is_whole else {}
 
 
-def name_part_folders(names: Collection[str], rules: int) -> dict[str, str]:
+def name_part_folders(names: Collection[str]) -> dict[str, str]:
     """Return the parts among folders that could also be owners. Longer names count only if all folders are parts."""
     exact = {name: PARTS[name.lower()] for name in names if name.lower() in PARTS}
-    return exact | (name_all_parts(names) if Rules(rules).has_longer_part_names else {})
+    return exact | name_all_parts(names)
 
 
-def name_part_keys(keys: Collection[str], rules: int) -> dict[str, str]:
+def name_part_keys(keys: Collection[str]) -> dict[str, str]:
     """Return the parts among the keys of a dictionary, which could also be owners. Longer keys count beside the key
     train, or if each is another part."""
     exact = {key: PARTS[key.lower()] for key in keys if key.lower() in PARTS}
-    if not Rules(rules).has_longer_part_names:
-        return exact
     if "train" in exact.values():
         return exact | {key: part for key, part in name_parts(keys).items() if part not in exact.values()}
     parts = name_all_parts(keys)

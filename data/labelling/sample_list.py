@@ -10,7 +10,6 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from decentralized.data.core.file_search import say_skipped
-from decentralized.former_names import forward_names
 from decentralized.utils.errors import UsageError
 
 if TYPE_CHECKING:
@@ -110,6 +109,3 @@ class Found:
 def get_stem(file: str) -> str:
     """Return a file's name without folders and ending: tables leave out the one or the other."""
     return os.path.splitext(os.path.basename(file))[0]
-
-
-forward_names(__name__)

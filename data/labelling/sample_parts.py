@@ -15,28 +15,25 @@ import numpy as np
 
 from decentralized.data.annotations.class_names import check_shared_classes, match_spellings
 from decentralized.data.core.file_search import listed, say_skipped
-from decentralized.data.labelling.legacy import draw_by_place
 from decentralized.data.labelling.part_names import VALIDATION_AS_TEST, name_part_by_first_word, name_parts
 from decentralized.data.labelling.sample_list import Found, Kind, get_stem
 from decentralized.utils.errors import UsageError
 from decentralized.utils.files import read_bytes
 from decentralized.utils.process.notes import Note, NoteKind, get_fact
-from decentralized.utils.stored.formats import FORMAT, Rules
 
 TEST_SHARE = 0.2  # of each class, where nothing says which files are for testing
 
 
 def divide(
-    path: Path, found: Found, kind: Kind, by_hand: bool = True, in_order: bool = False, rules: int = FORMAT
+    path: Path, found: Found, kind: Kind, by_hand: bool = True
 ) -> None:
     """See to it that each sample has a part and that there are tests, and leave out classes that nothing is learned of.
-    ``by_hand``: parts are folders that people fill, so that other classes in one of them may be a slip. ``in_order``:
-    older formats draw a test set by the order of the samples and not by their names. Today's draw needs their content:
-    where ``found.needs_test`` is true, the reader calls :func:`draw_test_samples`."""
+    ``by_hand``: parts are folders that people fill, so that other classes in one of them may be a slip. A draw of test
+    samples needs their content: where ``found.needs_test`` is true, the reader calls :func:`draw_test_samples`."""
     tested = any(sample.part == "test" for sample in found.samples)
     if not any(sample.part for sample in found.samples):
-        _part_by_lists(found, rules)
-    if Rules(rules).has_annotations and not any(sample.findings for sample in found.samples):
+        _part_by_lists(found)
+    if not any(sample.findings for sample in found.samples):
         _match_held_out_classes(found)
     found.notes += say_alike({sample.label for sample in found.samples})
     parts = {sample.part for sample in found.samples}
@@ -44,13 +41,25 @@ def divide(
     if "test" not in parts and "val" in parts:
         found.samples = [replace(s, part="test" if s.part == "val" else s.part) for s in found.samples]
         found.notes.append(VALIDATION_AS_TEST)
-    elif found.is_test_drawn and Rules(rules).has_draw_by_content:
+    elif found.is_test_drawn:
         found.samples = [replace(sample, part="train") for sample in found.samples]
         return
-    elif found.is_test_drawn:
-        draw_by_place(found, TEST_SHARE, in_order)
-        found.notes.append(_say_drawn(found, kind))
     _check_classes(path, found, kind, tested and by_hand)
+
+
+def draw_test_by_name(path: Path, found: Found, kind: Kind) -> None:
+    """Keep a share of each class for testing, without reading the files."""
+    import torch
+
+    from decentralized.data.core.holdout import split_validation
+
+    found.samples.sort(key=lambda sample: (sample.label, sample.file.replace(os.sep, "/")))
+    number = {label: i for i, label in enumerate(sorted({sample.label for sample in found.samples}))}
+    labels_n = torch.tensor([number[sample.label] for sample in found.samples])
+    test = set(split_validation(labels_n, TEST_SHARE, seed=0)[1].tolist())
+    found.samples = [replace(s, part="test" if i in test else "train") for i, s in enumerate(found.samples)]
+    found.notes.append(_say_drawn(found, kind))
+    _check_classes(path, found, kind, False)
 
 
 def _match_held_out_classes(found: Found) -> None:
@@ -64,18 +73,18 @@ def _match_held_out_classes(found: Found) -> None:
         check_shared_classes(trained, {sample.label for sample in found.samples if sample.part == part}, part, fewest)
 
 
-def _part_by_lists(found: Found, rules: int) -> None:
+def _part_by_lists(found: Found) -> None:
     """Give the samples the parts that text files beside the classes list, as testing_list.txt does."""
     parts: dict[str, str] = {}
     lists = []
     stems = {file: get_stem(file) for file in found.others if file.lower().endswith(".txt")}
-    longer = name_parts(set(stems.values())) if Rules(rules).has_longer_part_names else {}
+    longer = name_parts(set(stems.values()))
     for file, stem in stems.items():
         part = name_part_by_first_word(stem) or longer.get(stem)
         if part in ("val", "test"):
             lists.append(file)
             lines = read_bytes(file).decode("utf-8-sig", "replace").splitlines()
-            lines = [line.replace("\\", "/") for line in lines] if Rules(rules).has_one_table_path else lines
+            lines = [line.replace("\\", "/") for line in lines]
             parts |= {_end(line.strip()): part for line in lines if line.strip()}
     ends = [_end(sample.file) for sample in found.samples]
     if "test" not in {parts.get(end) for end in ends}:

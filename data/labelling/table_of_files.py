@@ -39,7 +39,6 @@ from decentralized.data.labelling.column_roles import (
 from decentralized.data.labelling.file_index import FileIndex
 from decentralized.data.labelling.label_columns import has_fractions, has_words, join_label_columns
 from decentralized.data.labelling.label_targets import list_label_sets
-from decentralized.data.labelling.legacy import label_without_votes, remove_upload_prefixes
 from decentralized.data.labelling.part_names import (
     check_part_cells,
     name_all_parts,
@@ -53,10 +52,9 @@ from decentralized.data.tables.headers import find_header, name_table
 from decentralized.data.tables.nested_cells import NestedCell
 from decentralized.data.tables.nested_columns import unpack_cells
 from decentralized.data.tables.notation import read_categories
-from decentralized.data.tables.table_files import LINES, SAMPLE, Table, is_table, read_table, suffix_of
-from decentralized.former_names import forward_names
+from decentralized.data.tables.separated_text import SAMPLE
+from decentralized.data.tables.table_files import LINES, Table, is_table, read_table, suffix_of
 from decentralized.utils.process.notes import get_fact
-from decentralized.utils.stored.formats import Rules
 
 LISTS = (".lst", ".list")  # of paths, as .txt files may be
 MOST_TABLES = 20  # among more JSON files, each describes one file
@@ -86,51 +84,45 @@ class FileRows:
     part_R: list[str]
     is_export: bool
 
-    def may_vote(self, rules: Rules) -> bool:
+    def may_vote(self) -> bool:
         """Return whether answers are settled by votes, which finds columns by their names."""
-        return rules.has_annotations and len(set(self.header)) == len(self.header)
+        return len(set(self.header)) == len(self.header)
 
     def name_columns(self, columns: Sequence[int]) -> pd.DataFrame:
         """Return some columns with their names."""
         return self.cells[list(columns)].set_axis([self.header[k] for k in columns], axis=1)
 
 
-def list_label_tables(files: Sequence[str], rules: int) -> tuple[list[str], list[str]]:
+def list_label_tables(files: Sequence[str]) -> tuple[list[str], list[str]]:
     """Return the files that may be tables of labels, and those that count only without them, since they often hold
     something else."""
     suffixes = {file: suffix_of(Path(file)) for file in files}
     usual = [file for file, suffix in suffixes.items() if is_table(Path(file)) or suffix in LINES]
     further = [file for file, suffix in suffixes.items() if suffix in (".json", *LISTS)]
-    return usual, further if Rules(rules).has_record_files and len(further) <= MOST_TABLES else []
+    return usual, further if len(further) <= MOST_TABLES else []
 
 
-def read_label_table(file: Path, stems: set[str], rules: int, label_column: str | None = None) -> Table:
+def read_label_table(file: Path, stems: set[str], label_column: str | None = None) -> Table:
     """Return the cells of a table, with its header if it has one. The keys of its objects are columns."""
-    if not Rules(rules).has_record_files:
-        return read_table(file, rules=rules)
     path_list = read_path_list(file, stems) if suffix_of(file) in (".txt", *LISTS) else None
-    table = path_list or read_table(file, rules=rules)
-    request = _request_roles(rules, label_column)
-    has_tool_readers = request.options.rules.has_tool_readers
-    if len(table.cells) and (table.types or (has_tool_readers and table.cells.iloc[0].is_unique)):
-        named = name_table(table, rules=rules) if table.types else _name_by_first_row(table)
+    table = path_list or read_table(file)
+    request = _request_roles(label_column)
+    if len(table.cells) and (table.types or table.cells.iloc[0].is_unique):
+        named = name_table(table) if table.types else _name_by_first_row(table)
         [named], _ = read_exports([named], request.options)
         if table.types or named.export:
             kept = [label_column] if label_column else [*request.label_names]
             kept += [*named.export.questions, *named.export.bookkeeping] if named.export else []
             table = replace(_put_names_on_top(unpack_cells(named, kept)), notes=table.notes)
     for k, column in table.cells.items():
-        if has_tool_readers:
-            table.cells[k] = restore_file_names(column, stems)
-        elif (names := remove_upload_prefixes(column)) is not None and not find_stems(column, stems).isin(stems).any():
-            table.cells[k] = names
+        table.cells[k] = restore_file_names(column, stems)
     return table
 
 
-def join_exports(tables: dict[str, Table], rules: int) -> dict[str, Table]:
+def join_exports(tables: dict[str, Table]) -> dict[str, Table]:
     """Give each export the rows of all that have its part, so that annotators with files of their own vote."""
     files = [file for file, table in tables.items() if len(table.cells) and (table.types or table.export)]
-    if len(files) < 2 or not Rules(rules).has_tool_readers:
+    if len(files) < 2:
         return tables
     named = find_members([_name_by_first_row(tables[file]) for file in files])
     parts = name_parts(set(map(sample_list.get_stem, files)))
@@ -157,19 +149,18 @@ def _put_names_on_top(table: Table) -> Table:
     return replace(table, cells=pd.DataFrame(rows, dtype=object), line_R=np.array([0, *table.line_R]))
 
 
-def _request_roles(rules: int, label_column: str | None = None) -> RoleRequest:
-    return RoleRequest("files", ReadOptions(label_column=label_column, rules=Rules(rules)))
+def _request_roles(label_column: str | None = None) -> RoleRequest:
+    return RoleRequest("files", ReadOptions(label_column=label_column))
 
 
 def read_rows_of_files(
-    table: Table, stems: set[str], rules: int, label_column: str | None, index: FileIndex | None = None,
+    table: Table, stems: set[str], label_column: str | None, index: FileIndex | None = None,
     report: TableReport | None = None,
 ) -> dict[str, Sample]:  # fmt: skip
     """Return the label and the part ('': none) of each file that a table names, by its stem, or with an ``index`` by
     its path; nothing where it names none. Raises UsageError where the labels are not clear."""
     report = report or TableReport()
-    rules = Rules(rules)
-    rows = _find_file_rows(table, stems, rules, label_column, index, report.notes)
+    rows = _find_file_rows(table, stems, label_column, index, report.notes)
     if rows is None:
         return {}
 
@@ -180,72 +171,79 @@ def read_rows_of_files(
     report.is_guess = not asked
     report.notes += rows.roles.notes
     if rows.roles.label is not None:
-        return _read_one_column(rows, rows.header.index(rows.roles.label), rules, report)
+        return _read_one_column(rows, rows.header.index(rows.roles.label), report)
 
     # 2. Several columns may have them.
-    candidates = _list_candidates(rows, asked, rules)
-    samples = _read_several_columns(rows, candidates, asked, rules, report)
+    candidates = _list_candidates(rows, asked)
+    samples = _read_several_columns(rows, candidates, asked, report)
     if samples is not None:
         return samples
 
     # 3. Otherwise it is the only column that looks like labels.
-    header = rows.header if rules.has_labels_as_values else None
-    labels = find_fitting_column(rows.cells[candidates], header, table.file)
+    labels = find_fitting_column(rows.cells[candidates], rows.header, table.file)
     if labels is None:
         return {}
-    if rules.has_column_roles:
-        report.notes.append(f"the labels are in the column {rows.header[labels]!r}")
-    return _read_one_column(rows, labels, rules, report)
+    report.notes.append(f"the labels are in the column {rows.header[labels]!r}")
+    return _read_one_column(rows, labels, report)
 
 
-def _list_candidates(rows: FileRows, asked: Sequence[str], rules: Rules) -> list[int]:
+def _list_candidates(rows: FileRows, asked: Sequence[str]) -> list[int]:
     """Return the columns that may have labels. Those about annotators do not, unless the user names them."""
-    if not rows.may_vote(rules):
+    if not rows.may_vote():
         return rows.others
     about = set(find_annotation_columns(rows.name_columns(rows.others))) - set(asked)
     return [k for k in rows.others if rows.header[k] not in about]
 
 
 def _read_several_columns(
-    rows: FileRows, candidates: list[int], asked: Sequence[str], rules: Rules, report: TableReport
+    rows: FileRows, candidates: list[int], asked: Sequence[str], report: TableReport
 ) -> dict[str, Sample] | None:
     """Return the samples if there is a column for each annotator, each probability or each label; else None."""
     cells = rows.name_columns(candidates)
-    if rows.may_vote(rules) and (joined := _join_columns(cells, asked)):
+    if rows.may_vote() and (joined := _join_columns(cells, asked)):
         names, cell_R = joined
         report.column = ",".join(names)
-        return _settle_rows(rows, cell_R, rules, report)
-    if rules.has_one_table_path:
-        cells = cells.apply(read_categories, is_cased=True)
-    samples = read_label_columns(cells, asked) if rules.has_labels_as_values else []
+        return _settle_rows(rows, cell_R, report)
+    cells = cells.apply(read_categories, is_cased=True)
+    samples = read_label_columns(cells, asked)
     if not samples:
         return None
     report.column = ",".join(asked or label_targets.read_flags(cells).columns)
     triples = zip(rows.key_R, samples, rows.part_R, strict=True)
-    return {key: replace(row, part=part) for key, row, part in triples if row.label or rules.has_one_table_path}
+    return {key: replace(row, part=part) for key, row, part in triples}
 
 
-def _read_one_column(rows: FileRows, labels: int, rules: Rules, report: TableReport) -> dict[str, Sample]:
+def _label_without_votes(keys: list[str], labels: list[str], parts: list[str]) -> dict[str, Sample]:
+    """Return the label and the part of each file; nothing if one has two labels."""
+    rows: dict[str, Sample] = {}
+    for stem, label, part in zip(keys, labels, parts, strict=True):
+        sample = Sample("", label, part)
+        if stem and label and rows.setdefault(stem, sample) != sample:
+            return {}
+    return dict.fromkeys(keys, Sample("")) | rows if rows else rows
+
+
+def _read_one_column(rows: FileRows, labels: int, report: TableReport) -> dict[str, Sample]:
     """Return the samples whose labels are in the column at this place."""
     report.column = rows.header[labels]
-    if not rows.may_vote(rules):
-        return label_without_votes(rows.key_R, rows.cells[labels].tolist(), rows.part_R, rules)
+    if not rows.may_vote():
+        return _label_without_votes(rows.key_R, rows.cells[labels].tolist(), rows.part_R)
     answers, _, verdict_notes = remove_rejected(rows.name_columns(range(len(rows.header))), report.column, but=())
     report.notes += map(get_fact, verdict_notes)  # files have no flags for these guesses
     if not rows.is_export and not find_annotation_columns(rows.name_columns(rows.others)):
         answers = _collect_label_sets(rows.key_R, answers)
-    return _settle_rows(rows, answers, rules, report)
+    return _settle_rows(rows, answers, report)
 
 
 def _find_file_rows(
-    table: Table, stems: set[str], rules: Rules, label_column: str | None, index: FileIndex | None, notes: list[str]
+    table: Table, stems: set[str], label_column: str | None, index: FileIndex | None, notes: list[str]
 ) -> FileRows | None:
     """Return the rows that name files; None if no column does. Add to the ``notes``."""
     cells = table.cells
-    stems_of = {k: _list_stems(cells[k], stems, rules) for k in cells}
-    order = _list_file_columns(table, stems_of, stems) if rules.has_tool_readers else list(cells)
-    if rules.has_labels_by_folder:  # row numbers fit numbered files too, but they have no title or are shorter
-        order.sort(key=lambda k: (not any(cells[k].iloc[:1]), -cells[k].iloc[1:].map(len).sum()))
+    stems_of = {k: _list_stems(cells[k], stems) for k in cells}
+    order = _list_file_columns(table, stems_of, stems)
+    # Row numbers fit numbered files too, but they have no title or are shorter.
+    order.sort(key=lambda k: (not any(cells[k].iloc[:1]), -cells[k].iloc[1:].map(len).sum()))
     files = max((stems_of[k] for k in order), key=lambda column: len(stems & set(column)), default=None)
     if files is None or not stems & set(files):
         return None
@@ -255,12 +253,12 @@ def _find_file_rows(
     if index:
         mentions = zip(key_R, named.cells[files.name], named.cells.to_numpy(), strict=True)
         key_R = [index.find_file(stem, cell, row, table.file) for stem, cell, row in mentions]
-    header = cells.iloc[0].tolist() if table.export else _read_header(cells, named_rows[0], label_column, rules)
+    header = cells.iloc[0].tolist() if table.export else _read_header(cells, named_rows[0], label_column)
     with_names = replace(named, cells=named.cells.set_axis(header, axis=1))
-    roles = decide_roles([with_names], _request_roles(rules, label_column))
+    roles = decide_roles([with_names], _request_roles(label_column))
     parts = None if roles.part is None else header.index(roles.part)
     others = [k for k in cells if k != parts and not files.equals(stems_of[k])]
-    part_R = _read_parts(named, header, parts, rules, notes)
+    part_R = _read_parts(named, header, parts, notes)
     return FileRows(named.cells, header, roles, others, key_R, part_R, is_export=table.export is not None)
 
 
@@ -274,34 +272,32 @@ def _list_file_columns(table: Table, stems_of: dict[int, pd.Series], stems: set[
     return [k for k in columns if counts[k] > 1 and are_mostly_filled[k]] or columns
 
 
-def _list_stems(column: pd.Series, stems: set[str], rules: Rules) -> pd.Series:
-    return find_stems(column, stems) if rules.has_one_table_path else column.map(sample_list.get_stem)
+def _list_stems(column: pd.Series, stems: set[str]) -> pd.Series:
+    return find_stems(column, stems)
 
 
-def _read_header(cells: pd.DataFrame, first_file: int, label_column: str | None, rules: Rules) -> list[str]:
+def _read_header(cells: pd.DataFrame, first_file: int, label_column: str | None) -> list[str]:
     """Return the names in the header above the row of the first file, or numbered ones if there is no header."""
-    above = first_file - 1 if rules.has_names_below_titles else 0
+    above = first_file - 1
     has_names = first_file > 0
-    if rules.has_one_table_path and has_names:  # the first rows may name files that are not there
-        wanted = [*_request_roles(rules).label_names, *sample_list.PART_COLUMNS, *(label_column or "").split(",")]
+    if has_names:  # the first rows may name files that are not there
+        wanted = [*_request_roles().label_names, *sample_list.PART_COLUMNS, *(label_column or "").split(",")]
         row, has_names = find_header(cells.iloc[:SAMPLE], list(filter(None, wanted)))
         above = min(row, above)
     return list(map(str, cells.iloc[above])) if has_names else [f"column {k + 1}" for k in cells]
 
 
-def _read_parts(table: Table, header: list[str], parts: int | None, rules: Rules, notes: list[str]) -> list[str]:
+def _read_parts(table: Table, header: list[str], parts: int | None, notes: list[str]) -> list[str]:
     """Return the part of each row, from the column at the place ``parts`` or else from the name of the table."""
     if parts is None:
         return [name_part_by_first_word(table.file.name)] * len(table.cells)
     part_R = table.cells[parts].tolist()
-    if rules.has_longer_part_names and (longer := name_all_parts(set(part_R) - {""})):
+    if longer := name_all_parts(set(part_R) - {""}):
         part_R = [longer.get(cell, "") for cell in part_R]
         notes += say_parts(longer)
-    if rules.has_one_table_path:
-        part_R = read_categories(pd.Series(part_R, dtype=object)).tolist()
-    if rules.has_checked_parts:
-        places = (f"{displayable(table.file.name)}, line {line}" for line in table.line_R)
-        check_part_cells(header[parts], part_R, places)
+    part_R = read_categories(pd.Series(part_R, dtype=object)).tolist()
+    places = (f"{displayable(table.file.name)}, line {line}" for line in table.line_R)
+    check_part_cells(header[parts], part_R, places)
     return part_R
 
 
@@ -324,12 +320,12 @@ def _collect_label_sets(key_R: list[str], cell_R: list[str]) -> list[str]:
     return [NestedCell.hold(labels.pop(key)) if key in labels else "" for key in key_R]
 
 
-def _settle_rows(rows: FileRows, cell_R: list[str], rules: Rules, report: TableReport) -> dict[str, Sample]:
+def _settle_rows(rows: FileRows, cell_R: list[str], report: TableReport) -> dict[str, Sample]:
     """Return the label and the part of each file, where all rows of a file vote."""
     part_R = [sample_list.PARTS.get(part.lower(), "train") for part in rows.part_R]
     item_R = [key or None for key in rows.key_R]
     answers = LabelRows(report.column, cell_R, part_R, item_R, lambda row: rows.key_R[row])
-    label_R, first_R, notes = settle_labels(answers, LabelRules(format=rules))
+    label_R, first_R, notes = settle_labels(answers, LabelRules())
     report.notes += map(get_fact, notes)
     if not any(label_R):
         return {}
@@ -372,6 +368,3 @@ def name_samples(findings: Sequence[Findings | None]) -> list[Sample]:
 def list_samples(cells: Sequence[str]) -> list[Sample]:
     """Return a sample for each settled label. If any cell has several labels, all samples are multi-label."""
     return name_samples(list_label_sets(cells)) if has_label_sets(cells) else [Sample("", cell) for cell in cells]
-
-
-forward_names(__name__)

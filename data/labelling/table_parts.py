@@ -14,7 +14,6 @@ from decentralized.data.core.file_search import listed
 from decentralized.data.labelling.part_names import name_all_parts, name_parts, say_parts
 from decentralized.data.labelling.sample_list import PART_COLUMNS, PARTS
 from decentralized.data.tables.table_files import Table, plain_name
-from decentralized.utils.stored.formats import FORMAT, Rules
 
 SHARD = re.compile(r"-\d{5}-of-\d{5}")  # as the Hugging Face hub names the files of a split
 CONVERTED_SHARD = re.compile(r"\d{4}\.parquet")  # as its branch refs/convert/parquet does, in a folder for each split
@@ -39,17 +38,16 @@ def name_file_parts(places: Sequence[Path]) -> dict[Path, str]:
     return parts
 
 
-def leave_out_other_splits(folder: Path, files: Sequence[Path], rules: int = FORMAT) -> tuple[list[Path], list[str]]:
+def leave_out_other_splits(folder: Path, files: Sequence[Path]) -> tuple[list[Path], list[str]]:
     """Leave out the hub's further splits, such as extra. Return the other files, and a note."""
     places = {file: file.relative_to(folder) for file in files}
     parts = name_file_parts(list(places.values()))
     split_files = {place for place in places.values() if SHARD.search(place.name)}
-    if Rules(rules).has_no_extra_folders:
-        above_train = {place.parent.parent for place, part in parts.items() if part == "train" and place.parent.name}
-        for place in places.values():
-            is_split = CONVERTED_SHARD.fullmatch(place.name) or place.parent.name.lower() in OTHER_SPLITS
-            if is_split and place.parent.name and place.parent.parent in above_train:
-                split_files.add(place)
+    above_train = {place.parent.parent for place, part in parts.items() if part == "train" and place.parent.name}
+    for place in places.values():
+        is_split = CONVERTED_SHARD.fullmatch(place.name) or place.parent.name.lower() in OTHER_SPLITS
+        if is_split and place.parent.name and place.parent.parent in above_train:
+            split_files.add(place)
     others = [file for file, place in places.items() if place in split_files and place not in parts]
     if not others or "train" not in parts.values():
         return list(files), []

@@ -20,20 +20,20 @@ from decentralized.utils.errors import UsageError
 from decentralized.utils.process.shell_words import quote_word
 
 
-def explain_unused_tables(found: Found, kind: Kind, rules: int) -> dict[str, str]:
+def explain_unused_tables(found: Found, kind: Kind) -> dict[str, str]:
     """Say of each table among the other files why it gives no labels. A text that names no file is no table."""
-    files = [file for tables in list_label_tables(found.others, rules) for file in tables]
+    files = [file for tables in list_label_tables(found.others) for file in tables]
     stems = {sample_list.get_stem(sample.file) for sample in found.samples}
     reasons = {}
     for file in files if len(files) <= MOST_TABLES else ():
         is_text = suffix_of(Path(file)) == ".txt"
         try:
-            table = read_label_table(Path(file), stems, rules)
+            table = read_label_table(Path(file), stems)
             names_files = any(find_stems(column, stems).isin(stems).any() for _, column in table.cells.items())
             if names_files and found.is_labelled_by_tables:
                 reasons[file] = "another table gives the labels: remove that one to use this"
             elif names_files:
-                reasons[file] = _explain_table(table, stems, kind, rules)
+                reasons[file] = _explain_table(table, stems, kind)
             elif not is_text:
                 reasons[file] = f"none of its cells names one of the {kind.many}: add a column of file names"
         except UsageError as error:
@@ -42,12 +42,12 @@ def explain_unused_tables(found: Found, kind: Kind, rules: int) -> dict[str, str
     return reasons
 
 
-def _explain_table(table: Table, stems: set[str], kind: Kind, rules: int) -> str:
+def _explain_table(table: Table, stems: set[str], kind: Kind) -> str:
     """Say why a table that names files gives no labels, and how it would."""
     if table.cells.shape[1] < 2:
         return "it has no column beside the file names: add one with the labels"
     report = TableReport()
-    rows = read_rows_of_files(table, stems, rules, None, report=report)
+    rows = read_rows_of_files(table, stems, None, report=report)
     if not rows:
         return "no column looks like labels: choose one with --label_column"
     flag = f"--label_column {quote_word(report.column)}"

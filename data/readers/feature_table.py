@@ -34,7 +34,7 @@ from decentralized.data.core.arrays import Arrays, ReadOptions
 from decentralized.data.core.file_search import displayable, listed
 from decentralized.data.core.kinds import SampleKind
 from decentralized.data.labelling.column_roles import ColumnRoles
-from decentralized.data.readers import legacy
+from decentralized.data.tables.cell_style import recall_style
 from decentralized.data.tables.cell_values import MARKS
 from decentralized.data.tables.folder_columns import add_folder_columns, read_folder_columns
 from decentralized.data.tables.headers import name_table
@@ -47,11 +47,10 @@ from decentralized.data.tables.nested_columns import (
     unpack_known_vectors,
 )
 from decentralized.data.tables.notation import read_categories
+from decentralized.data.tables.shared_mark import write_plainly
 from decentralized.data.tables.table_files import Table, plain_name, read_table
-from decentralized.former_names import forward_names
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.notes import NoteKind, get_kind
-from decentralized.utils.stored.formats import Rules, recall_rules, record_rules
 
 NOT_KNOWN = "not known to the model"
 WHY_LEFT_OUT = {
@@ -77,9 +76,7 @@ class TableData:
 def table(path: Path, options: ReadOptions) -> Arrays:
     """Read tables with a column to predict. Raises UsageError where there are none, or where it is not clear which
     column that is."""
-    if not options.rules.has_described_columns:
-        return legacy.table(path, options)
-    sources, notes = read_sources(path, request_features(options).label_names, options.rules)
+    sources, notes = read_sources(path, request_features(options).label_names)
     arrays = make_samples(sources, options, str(path)).arrays
     return replace(arrays, notes=(*notes, *arrays.notes))
 
@@ -99,13 +96,13 @@ def make_samples(
 
     # 2. Read the cells, keep the rows with a label, and split them.
     all_values, cell_notes = _read_feature_values(tables, columns)
-    rows = label_rows(sources, columns, group=roles.group, where=where, rules=options.rules, values=all_values)
+    rows = label_rows(sources, columns, group=roles.group, where=where, values=all_values)
     is_test_R = rows.part_R == "test"
 
     # 3. Fit the features to the training rows, and encode all rows.
     values = {name: values_R[rows.kept_R] for name, values_R in all_values.items()}
     columns, fit_notes = fit_features(columns, values, ~is_test_R, known_columns)
-    if options.rules.has_no_owner_names and not known_columns:
+    if not known_columns:
         columns = _leave_out_owner_names(columns, choices, values, rows)
     features = order_features(columns, known_columns)
     left_out_notes = say_left_out(columns)
@@ -130,7 +127,7 @@ def make_samples(
         inputs_R1F,
         rows,
         notes=notes,
-        reading=_record_reading(tables[0], columns, features, rows.label, options.rules),
+        reading=_record_reading(tables[0], columns, features, rows.label),
         description=_tabulate_columns(tables, columns, all_values),
     )
     given_R = _find_given_rows(given_sources, sources)[rows.kept_R]
@@ -175,18 +172,16 @@ def _read_feature_values(tables: Sequence[Table], columns: Sequence[Column]) -> 
 
 
 def _record_reading(
-    first_table: Table, columns: Sequence[Column], features: Sequence[Column], label: str, rules: int
+    first_table: Table, columns: Sequence[Column], features: Sequence[Column], label: str
 ) -> dict[str, Any]:
     """Return what a model keeps so that it reads new rows like its training rows."""
     reading: dict[str, Any] = {
         "kind": "table",
         "columns": [column.record() for column in features],
         "label": label,
-        "is_described": True,
         "is_robust": True,
-        **record_rules(rules),
     }
-    if Rules(rules).has_nested_cells and (vectors := measure_vectors(column.name for column in columns)):
+    if vectors := measure_vectors(column.name for column in columns):
         reading["vectors"] = dict(vectors)
     if NoteKind.NO_HEADER in map(get_kind, first_table.notes):
         reading["unnamed"] = [column.name for column in columns]
@@ -276,7 +271,7 @@ def choose_columns(
         choices[labels[0]] = replace(choices[labels[0]], absent=("?",))  # a DataFrame has NaN, so NA is meant
     if len(labels) == 1 and any(has_label_sets(table.cells[labels[0]]) for table in tables):
         choices[labels[0]] = replace(choices[labels[0]], kind="finding")
-    if roles.part is None and options.rules.has_checked_parts:
+    if roles.part is None:
         check_split(sources, [name for name in tables[0].cells if not choices[name].kind])
     return choices
 
@@ -300,7 +295,7 @@ def describe_tables(
     mark = MARKS.get(options.decimal_mark or "", "")
     columns, notes = guesses.describe_columns(summary, choices, mark=mark, order=options.date_order or "")
     columns = [replace(column, remark=NOT_KNOWN) if column.name in unknown_names else column for column in columns]
-    if not (options.find_missing and options.rules.has_missing_codes):
+    if not options.find_missing:
         return columns, notes
     coded = [add_missing_codes(column, tables) for column in columns]
     changed = [new for new, old in zip(coded, columns, strict=True) if new != old]
@@ -377,18 +372,12 @@ def say_features(labels: Sequence[Column], features: Sequence[Column]) -> str:
 def encode_table(file: Path, reading: Mapping[str, Any]) -> tuple[Table, Tensor, list[str]]:
     """Read a file of new rows for a trained model. Return the table with its cells unchanged, the model's inputs
     [R, 1, F], and notes on what was left out or is unknown to the model. Raise UsageError if columns are missing."""
-    rules = recall_rules(reading)
-    if not reading.get("is_described"):
-        _, inputs_R1F, notes = legacy.encode_table(file, reading)
-        return legacy.find_rows(read_table(file, rules=rules)), inputs_R1F, notes
-
-    raw_table = read_table(file, rules=rules)
+    raw_table = read_table(file, style=recall_style(reading))
     needed_names = [column["name"] for column in reading["columns"]]
     default_names = list_unnamed(reading, raw_table.cells.shape[1])
-    table = name_table(raw_table, wanted=needed_names, known=default_names, is_new=True, rules=rules)
-    if rules.has_folder_columns:
-        table = _add_needed_folder_columns(table, file, needed_names)
-    inputs_R1F, cell_notes = encode_rows(table, reading)
+    table = name_table(raw_table, wanted=needed_names, known=default_names, is_new=True)
+    table = _add_needed_folder_columns(table, file, needed_names)
+    inputs_R1F, cell_notes = encode_rows(write_plainly(table) if reading.get("shares_mark") else table, reading)
 
     notes = [note for note in table.notes if get_kind(note) == NoteKind.NOT_READ]
     notes += cell_notes
@@ -427,7 +416,7 @@ def encode_rows(found: Table, reading: Mapping[str, Any]) -> tuple[Tensor, list[
     """Return the inputs [R, 1, F] of a table with names, by the description that a model keeps, and notes on what the
     model does not know. Raises UsageError where columns are missing."""
     columns = [read_column(one) for one in reading["columns"]]
-    if recall_rules(reading).has_nested_cells:
+    if not recall_style(reading).prints_nested:
         found = unpack_known_vectors(unpack_cells(found, kept=[reading["label"]]), reading.get("vectors", {}))
     found = rename_columns(found, [one.name for one in columns])
     if missing := [one.name for one in columns if one.name not in found.cells]:
@@ -447,6 +436,3 @@ def decode_rows(files: list[str], samples: SampleKind) -> tuple[list[str], Tenso
         for note in notes:
             warnings.warn(f"{displayable(file)}: {note}", stacklevel=2)
     return places, torch.cat(parts)
-
-
-forward_names(__name__)

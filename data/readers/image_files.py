@@ -85,7 +85,7 @@ class Reading:
 
     @classmethod
     def of(cls, record: Mapping[str, Any], size: int | None, channels: int) -> Reading:
-        """As ``Arrays.reading`` has it; an empty one is that of older formats."""
+        """As ``Arrays.reading`` has it; some stored models have an empty one."""
         levels = record.get("levels")
         return cls(size, record.get("fit", "crop"), record.get("ground"), levels and tuple(levels), channels)
 
@@ -95,14 +95,7 @@ class Reading:
 
 
 def read_pictures(files: list[str], options: ReadOptions) -> Decoded:
-    """The images of a data set. Pixels say whether an image has colour (until format 2 its file did), and where hardly
-    any has, C = 1."""
-    if not options.rules.has_pixels_as_seen:
-        decoded, pictures = _decode_all(files, Reading(options.image_size), options.progress, by_pixels=False)
-        if decoded.inputs.max() < 16 and any(picture.deep for picture in pictures):
-            note = "all images are nearly black, because their files use 12 of 16 bits: convert them to 8 bits"
-            decoded = replace(decoded, notes=(note,))
-        return decoded
+    """The images of a data set. Pixels say whether an image has colour, and where hardly any has, C = 1."""
     reading = Reading(options.image_size, options.image_fit or "stretch", common_ground(files), common_levels(files))
     unresized = replace(reading, size=None)
     if options.may_stay_small and options.is_left_small(*_first(files, unresized, by_pixels=True)[1]):

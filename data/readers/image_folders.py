@@ -23,7 +23,6 @@ from decentralized.data.readers.file_digests import digest_image_files
 from decentralized.data.readers.image_files import find_pictures, picture_suffixes, read_pictures
 from decentralized.data.readers.media_table import read_media_tables
 from decentralized.data.readers.pixel_table import read_pixel_tables
-from decentralized.former_names import forward_names
 from decentralized.utils.errors import MissingPackage, UsageError
 from decentralized.utils.process.progress import say
 
@@ -79,7 +78,7 @@ def _read_image_copy(
     fact = f"{name}: {path} contains images instead of the published files ({files[0][0].name}, ...)"
     labels = set()
     with contextlib.suppress(UsageError):
-        labels = {sample.label for sample in labelled_files(path, IMAGES, options.rules).samples}
+        labels = {sample.label for sample in labelled_files(path, IMAGES).samples}
     if len(labels) != num_classes:
         raise UsageError(f"{fact}, and not in {num_classes} classes: use --dataset_name imagefolder, or --download")
     arrays = read_folder(path, options, IMAGES)
@@ -205,6 +204,3 @@ IMAGES = Kind(
     "put them into train/<class>/ and test/<class>/, or add a table with the columns file and label",
     "convert them to PNG or JPEG", digest_image_files,
 )  # fmt: skip
-
-
-forward_names(__name__)

@@ -21,7 +21,7 @@ from decentralized.data.columns.row_sources import Source, prepare_sources, read
 from decentralized.data.core.arrays import Arrays, ReadOptions
 from decentralized.data.core.file_search import files_under, listed, say_skipped
 from decentralized.data.core.held_files import HeldFile
-from decentralized.data.labelling import label_columns, legacy
+from decentralized.data.labelling import label_columns
 from decentralized.data.labelling.column_roles import ColumnRoles, RoleRequest, check_column_flags, decide_roles
 from decentralized.data.labelling.labelled_folder import decode_samples
 from decentralized.data.labelling.sample_list import Found, Kind, Sample
@@ -36,7 +36,6 @@ from decentralized.utils.errors import MissingPackage, UsageError
 from decentralized.utils.process.notes import get_fact
 
 SOUND = (b"RIFF", b"fLaC", b"OggS", b"ID3", b"\xff\xfb", b"\xff\xf3", b"FORM", b".snd", b"caff")  # how clips begin
-LABELS = legacy.LABELS_BY_KIND["media"]  # a released name
 MOST_TABLES = 3  # that are looked into
 
 
@@ -64,8 +63,6 @@ def list_media_columns(path: Path, kind: Kind, options: ReadOptions) -> list[str
     """Return the columns with files of this kind in the first table at a path that has any.
 
     Raises MissingPackage if the samples can only be in tables that need pyarrow, and it is not installed."""
-    if not options.rules.has_nested_cells:
-        return []
     files = [path] if path.is_file() else sorted(map(Path, files_under(path)))
     if any(file.suffix.lower() in kind.suffixes for file in files if file.parent != path):
         return []
@@ -104,7 +101,7 @@ def read_media_tables(path: Path, options: ReadOptions, kind: Kind) -> Arrays | 
     # 1. Read the tables. Their files wait on the disk.
     request = RoleRequest("media", options, media=names[:1])
     with long_cells():
-        sources, notes = read_sources(path, request.label_names, options.rules)
+        sources, notes = read_sources(path, request.label_names)
     sources, roles, column_notes = prepare_sources(sources, request)
     cells = pd.concat([source.table.cells for source in sources], ignore_index=True)
     if names[0] not in cells:
@@ -123,7 +120,7 @@ def read_media_tables(path: Path, options: ReadOptions, kind: Kind) -> Arrays | 
     _add_samples(found, sources, request, _read_labels(cells, labels, found.notes), kind)
     if not found.samples:
         raise UsageError(f"{kind.dataset}: no row of {path} has both an {kind.one} and a label in {labels[0]!r}")
-    divide(path, found, kind, by_hand=False, rules=options.rules)
+    divide(path, found, kind, by_hand=False)
     found.samples.sort(key=lambda sample: sample.part == "test")
 
     # 3. Decode the files.

@@ -25,10 +25,8 @@ from decentralized.data.core.held_files import HeldFile
 from decentralized.data.core.near_copies import group_images
 from decentralized.data.labelling import sample_list
 from decentralized.data.labelling.column_roles import ColumnRoles, RoleRequest, check_column_flags, decide_roles
-from decentralized.data.labelling.label_columns import normalize_labels, read_classes
+from decentralized.data.labelling.label_columns import read_classes
 from decentralized.data.labelling.part_names import check_part_cells
-from decentralized.data.readers import legacy
-from decentralized.data.tables.cell_values import numbers
 from decentralized.data.tables.headers import name_table
 from decentralized.data.tables.notation import parse_amounts
 from decentralized.data.tables.table_files import (
@@ -41,10 +39,7 @@ from decentralized.data.tables.table_files import (
     suffix_of,
 )
 from decentralized.data.tables.unread_files import is_data_table
-from decentralized.data.tasks.classification import Classification
-from decentralized.former_names import forward_names
 from decentralized.utils.errors import UsageError
-from decentralized.utils.stored.formats import Rules
 
 PARTS = {"training": "train", "publictest": "test", "privatetest": "test", "train": "train", "test": "test"}
 
@@ -62,16 +57,10 @@ def read_pixel_tables(path: Path, options: ReadOptions) -> Arrays | None:
     """Read the images in the tables of a folder; None where there are none. Raises UsageError where rows differ in
     their pixels."""
     files = map(Path, files_under(path)) if path.is_dir() else [path]
-    if not any(is_table(file) or (options.rules.has_column_roles and _is_rare_table(file)) for file in files):
+    if not any(is_table(file) or _is_rare_table(file) for file in files):
         return None
     request = RoleRequest("pixels", options)
-    is_one_path = options.rules.has_one_table_path
-    if is_one_path:
-        cells, roles, source_R, part_R, notes = _read_rows(path, request)
-    else:
-        rows = legacy.read_rows(path)
-        cells, source_R, part_R, notes = rows.cells, rows.source_R, rows.part_R, []
-        roles = decide_roles([Table(path, cells, np.arange(len(cells)), "")], request)
+    cells, roles, source_R, part_R, notes = _read_rows(path, request)
     check_column_flags(list(cells), options, "label_column")
     label = roles.label
     if not roles.contents:
@@ -79,36 +68,29 @@ def read_pixel_tables(path: Path, options: ReadOptions) -> Arrays | None:
     if label is None:
         raise UsageError(f"imagefolder: {path} has no column 'label': set the label column with --label_column")
     written = cells[label].tolist()
-    labels, of_labels = read_classes(written, False) if is_one_path else (normalize_labels(written, False), [])
+    labels, of_labels = read_classes(written, False)
     labels_R = np.array(labels, dtype=object)
     is_known_R = labels_R != ""
     skipped = say_skipped(source_R[~is_known_R].tolist(), "without a label", "rows without a label")
     if not is_known_R.any():
         raise UsageError(f"imagefolder: no row of {path} has a label in the column {label!r}")
     cells, source_R, part_R, labels_R = (one[is_known_R] for one in (cells, source_R, part_R, labels_R))
-    images = read_pixels(cells, roles, source_R, path, is_one_path)
-    part_R = read_usage(cells, part_R, source_R, options.rules)
-    has_given_validation = "val" in part_R and options.rules.has_checked_parts
+    images = read_pixels(cells, roles, source_R, path)
+    part_R = read_usage(cells, part_R, source_R)
+    has_given_validation = "val" in part_R
     has_given_test = "test" in part_R
-    digest_R = digest_samples(images) if options.rules.has_draw_by_content else None
-    if options.rules.has_annotations:
-        labels_R, spelling_notes = match_held_out_classes(labels_R, part_R)
-        notes += spelling_notes
-    if is_one_path:
-        targets_R, task, of_classes = encode_targets(labels_R, [Column(label, "classes")], part_R != "test")
-        notes += of_labels + of_classes
-        if not has_given_test:
-            copy_group_R = None if digest_R is None else group_images([images], digest_R).group_k
-            part_R, drawn = draw_test_rows(part_R, targets_R, None, digest_R, copy_group_R)
-            notes.append(drawn)
-    else:
-        targets_R, task = legacy.read_targets(labels_R, label)
-        if not isinstance(task, Classification):
-            raise UsageError(f"imagefolder: the column {label!r} of {path} has too many values for classes")
-        part_R, notes = legacy.choose_parts(part_R, targets_R)
+    digest_R = digest_samples(images)
+    labels_R, spelling_notes = match_held_out_classes(labels_R, part_R)
+    notes += spelling_notes
+    targets_R, task, of_classes = encode_targets(labels_R, [Column(label, "classes")], part_R != "test")
+    notes += of_labels + of_classes
+    if not has_given_test:
+        copy_group_R = group_images([images], digest_R).group_k
+        part_R, drawn = draw_test_rows(part_R, targets_R, None, digest_R, copy_group_R)
+        notes.append(drawn)
     train, test = torch.from_numpy(part_R != "test"), torch.from_numpy(part_R == "test")
     owners, test_owners = None, tuple[str, ...]()
-    if options.owner_column and options.rules.has_column_roles:
+    if options.owner_column:
         check_column_flags(list(cells), options, "owner_column")
         owner = Column(str(roles.owner), "owner")
         owners, test_owners, owner_notes = read_owners(owner, cells[owner.name], test.numpy())
@@ -123,9 +105,7 @@ def read_pixel_tables(path: Path, options: ReadOptions) -> Arrays | None:
     )  # fmt: skip
 
 
-def read_pixels(
-    cells: pd.DataFrame, roles: ColumnRoles, source_R: np.ndarray, path: Path, is_one_path: bool = True
-) -> torch.Tensor:
+def read_pixels(cells: pd.DataFrame, roles: ColumnRoles, source_R: np.ndarray, path: Path) -> torch.Tensor:
     """Return the images [R, 1, H, W] in these rows. Raises UsageError where a row is no square of numbers."""
     if roles.content is None:
         pixels_RP = cells[list(roles.contents)].to_numpy(dtype=object)
@@ -140,7 +120,7 @@ def read_pixels(
         raise UsageError(f"imagefolder: {path} has {pixels_RP.shape[1]} pixels for each image, which is not a square")
     codes, texts_D = pd.factorize(pixels_RP.ravel())
     distinct = pd.Series(texts_D, dtype=object)
-    values = (np.minimum(*map(parse_amounts(distinct).read, ".,")) if is_one_path else numbers(distinct)[0])[codes]
+    values = np.minimum(*map(parse_amounts(distinct).read, ".,"))[codes]
     if not np.isfinite(values).all():
         place = int(np.argmin(np.isfinite(values)))
         source, cell = source_R[place // side**2], pixels_RP.flat[place]
@@ -171,28 +151,22 @@ def _is_rare_table(file: Path) -> bool:
 
 def _read_rows(path: Path, request: RoleRequest) -> tuple[pd.DataFrame, ColumnRoles, np.ndarray, np.ndarray, list[str]]:
     """Return the cells of all tables, the roles of their columns, the place and the part of each row, and notes."""
-    rules = request.options.rules
-    sources, file_notes = read_sources(path, request.label_names, rules)
+    sources, file_notes = read_sources(path, request.label_names)
     sources, roles, notes = prepare_sources(sources, request)
     cells = pd.concat([source.table.cells for source in sources], ignore_index=True)
     source_R = np.array([row for source in sources for row in source.name_rows()], dtype=object)
-    if roles.part is None and rules.has_checked_parts:
+    if roles.part is None:
         check_split(sources, cells)
     part_R = read_parts(sources, [Column(roles.part, "split")] if roles.part else [])
     return cells, roles, source_R, part_R, file_notes + notes
 
 
-def read_usage(cells: pd.DataFrame, part_R: np.ndarray, source_R: np.ndarray, rules: Rules) -> np.ndarray:
+def read_usage(cells: pd.DataFrame, part_R: np.ndarray, source_R: np.ndarray) -> np.ndarray:
     """Return the part of each row: that of its file, or what the column Usage says."""
     usage = next((name for name in cells if plain_name(str(name)) == "usage"), None)
     if usage is None:
         return part_R
-    known_parts = PARTS
-    if rules.has_checked_parts:
-        known_parts = PARTS | sample_list.PARTS
-        check_part_cells(str(usage), cells[usage], source_R, known_parts)
+    known_parts = PARTS | sample_list.PARTS
+    check_part_cells(str(usage), cells[usage], source_R, known_parts)
     parts = cells[usage].str.lower().map(known_parts)
     return part_R if parts.isna().any() else parts.to_numpy(dtype=object)
-
-
-forward_names(__name__)

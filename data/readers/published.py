@@ -25,7 +25,6 @@ from decentralized.data.core.arrays import Arrays, ReadOptions
 from decentralized.data.core.holdout import split_validation
 from decentralized.data.readers.downloads import download_file, has_md5
 from decentralized.data.tasks.classification import Classification
-from decentralized.former_names import forward_names
 from decentralized.utils.errors import UsageError
 
 NO_CERTIFICATES = (  # the Python of python.org has none on macOS
@@ -180,6 +179,3 @@ def explain_file_errors(
             f"{name}: missing or damaged in {folder}: {bad}; fetch the files with --download, restore them, or set "
             "another folder with --dataset_path"
         ) from error
-
-
-forward_names(__name__)

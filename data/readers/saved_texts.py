@@ -11,11 +11,12 @@ import pandas as pd
 from decentralized.data.core.file_search import listed, say_skipped
 from decentralized.data.labelling.part_names import name_part_keys
 from decentralized.data.tables.arrow_files import class_names, read_nested_columns
+from decentralized.data.tables.cell_style import USUAL_STYLE
 from decentralized.data.tables.nested_cells import hold_cells
-from decentralized.data.tables.table_files import SAMPLE, Table
+from decentralized.data.tables.separated_text import SAMPLE
+from decentralized.data.tables.table_files import Table
 from decentralized.utils.errors import UsageError, advise_extra, in_short
 from decentralized.utils.files import parse_json, read_bytes
-from decentralized.utils.stored.formats import Rules
 
 
 def is_saved_dataset(path: Path) -> bool:
@@ -23,7 +24,7 @@ def is_saved_dataset(path: Path) -> bool:
     return (path / "dataset_dict.json").is_file() or (path / "state.json").is_file()
 
 
-def read_saved_splits(path: Path, rules: Rules) -> tuple[list[tuple[Table, str]], list[str]]:
+def read_saved_splits(path: Path) -> tuple[list[tuple[Table, str]], list[str]]:
     """Return the training, validation and test splits with their parts, and a note on the other splits. Raise
     UsageError if there are only others."""
     try:
@@ -33,7 +34,7 @@ def read_saved_splits(path: Path, rules: Rules) -> tuple[list[tuple[Table, str]]
     whole, found = path / "dataset_dict.json", []
     try:
         splits = parse_json(read_bytes(whole))["splits"] if whole.is_file() else [""]
-        parts = name_part_keys(splits, rules)
+        parts = name_part_keys(splits)
         others = [split for split in splits if split and split not in parts]  # 'unsupervised', say
         for split in splits:
             if split in others:
@@ -44,7 +45,7 @@ def read_saved_splits(path: Path, rules: Rules) -> tuple[list[tuple[Table, str]]
             if split and not files:
                 continue  # it is empty
             arrow = pa.concat_tables([pa.ipc.open_stream(read_bytes(file)).read_all() for file in files])
-            found.append((_tabulate_arrow(folder, arrow, rules), parts.get(split, "")))
+            found.append((_tabulate_arrow(folder, arrow), parts.get(split, "")))
     except (pa.ArrowException, KeyError, TypeError, ValueError, AttributeError) as error:
         what = in_short(error, 200)
         raise UsageError(
@@ -60,7 +61,7 @@ def read_saved_splits(path: Path, rules: Rules) -> tuple[list[tuple[Table, str]]
     )
 
 
-def _tabulate_arrow(folder: Path, arrow: Any, rules: Rules) -> Table:
+def _tabulate_arrow(folder: Path, arrow: Any) -> Table:
     """Return the columns as cells, with classes by their names. Leave out columns of files."""
     cells, named = {}, class_names(arrow.schema.metadata)
     for name in arrow.column_names:
@@ -70,7 +71,6 @@ def _tabulate_arrow(folder: Path, arrow: Any, rules: Rules) -> Table:
         if classes := named.get(name):
             values = [classes[value] if value is not None and 0 <= value < len(classes) else None for value in values]
         cells[name] = ["" if value is None else str(value).strip() for value in values]
-    if rules.has_nested_cells:
-        nested = read_nested_columns(arrow, rules)
-        cells |= {name: hold_cells(column).tolist() for name, column in nested.items()}
+    nested = read_nested_columns(arrow, USUAL_STYLE)
+    cells |= {name: hold_cells(column).tolist() for name, column in nested.items()}
     return Table(folder, pd.DataFrame(cells, dtype=object), np.arange(arrow.num_rows), "")

@@ -22,13 +22,13 @@ from decentralized.data.labelling.sample_list import Found
 from decentralized.data.readers.file_digests import digest_wording
 from decentralized.data.readers.text_files import TABLES, Text, read_texts, rows_of_text
 from decentralized.data.readers.tokens import BYTES, LEARNED, Tokenizer, identify_tokens
+from decentralized.data.tables.cell_style import recall_style
 from decentralized.data.tables.table_files import one_line, suffix_of, text_of
 from decentralized.data.tasks.language import NOTHING, Language
 from decentralized.data.tasks.regression import Regression
 from decentralized.data.tasks.task import Task
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.machine import memory
-from decentralized.utils.stored.formats import Rules, recall_rules, record_rules
 
 KEPT_LETTERS = 1000  # of a text's wording; more than any report shows
 TEST_SHARE = 0.2  # of each owner's text, where nothing says what is for testing
@@ -54,11 +54,11 @@ def make_samples(found: Found, options: ReadOptions, where: str) -> Arrays:
             f"text: {where} contains no texts to train on{''.join(f'; left out: {note}' for note in skipped)}"
         )
     notes: list[str] = []
-    if options.language and options.rules.has_held_out_texts:
+    if options.language:
         texts, notes = _cut_for_testing(texts, options.context)
     rules = options.tokenizer
     if rules == LEARNED:
-        tokenizer = Tokenizer.learned(_texts_to_learn_from(texts, options.rules), options.vocabulary)
+        tokenizer = Tokenizer.learned(_texts_to_learn_from(texts), options.vocabulary)
     else:
         tokenizer = Tokenizer(rules)
     if options.language:
@@ -67,11 +67,9 @@ def make_samples(found: Found, options: ReadOptions, where: str) -> Arrays:
         arrays = _classes(texts, tokenizer, options, found.target)
     if not options.language and rules not in (BYTES, LEARNED):
         arrays = replace(arrays, wordings=_list_wordings(arrays, texts, tokenizer))
-    if options.rules.has_draw_by_content:
-        arrays = replace(arrays, digest_n=torch.from_numpy(_digest_training_texts(arrays, texts, tokenizer)))
+    arrays = replace(arrays, digest_n=torch.from_numpy(_digest_training_texts(arrays, texts, tokenizer)))
     reading: dict[str, str | int] = {"kind": "text", "tokenizer": tokenizer.rules}
     reading |= {"text_column": options.text_column} if options.text_column else {}
-    reading |= record_rules(options.rules)
     return replace(
         arrays, skipped=tuple(skipped), notes=(*found.notes, *notes, *arrays.notes), vocabulary=tokenizer.size,
         reading=reading, has_given_test=not options.language and not found.is_test_drawn,
@@ -100,12 +98,10 @@ def _digest_training_texts(arrays: Arrays, texts: Sequence[Text], tokenizer: Tok
     return digest_wording(one.text for one in texts if one.part != "test")
 
 
-def _texts_to_learn_from(texts: Sequence[Text], rules: int) -> Iterator[str]:
+def _texts_to_learn_from(texts: Sequence[Text]) -> Iterator[str]:
     """Return what a tokenizer may learn from, which is neither for validation nor for testing."""
     for one in texts:
-        if not Rules(rules).has_held_out_texts and one.part != "test":
-            yield one.text
-        elif Rules(rules).has_held_out_texts and one.part not in ("val", "test"):
+        if one.part not in ("val", "test"):
             yield _halves(one)[0]
 
 
@@ -156,7 +152,7 @@ def decode_texts(files: list[str], samples: SampleKind) -> tuple[list[str], Tens
     found = []
     for file in files:
         if suffix_of(Path(file)) in TABLES:
-            found += rows_of_text(Path(file), samples.reading.get("text_column"), recall_rules(samples.reading))
+            found += rows_of_text(Path(file), samples.reading.get("text_column"), recall_style(samples.reading))
         elif (whole := text_of(Path(file))[0]).strip():
             found.append((file, whole))
         else:
@@ -171,11 +167,6 @@ def _language(texts: list[Text], tokenizer: Tokenizer, options: ReadOptions) -> 
     inputs_kT, targets_kT, counts = pieces(tokens, T, tokenizer.size - 1, cuts)
     sources = named_pieces([one.file for one in texts], counts)
     targets_k = torch.from_numpy(targets_kT)
-    if not options.rules.has_held_out_texts:
-        of, notes = _divided([one for one, count in zip(texts, counts, strict=True) for _ in range(count)])
-        judged = [k for k, one in enumerate(texts) if one.part == "test"] or range(len(texts))
-        size = sum(len(texts[k].text.encode()) for k in judged) / sum(len(tokens[k]) + 1 for k in judged)
-        return _arrays(inputs_kT, targets_k, of, sources, Language(tokenizer.size, size), notes)
     of = []
     for one, cut, count in zip(texts, cuts, counts, strict=True):
         trained = count if cut is None else -(-cut // T)

@@ -23,7 +23,7 @@ from decentralized.data.columns.description import Choice
 from decentralized.data.columns.targets import read_labels
 from decentralized.data.core.arrays import ReadOptions
 from decentralized.data.core.file_search import ABOUT, displayable, find_files, listed, say_skipped
-from decentralized.data.labelling import label_columns, legacy
+from decentralized.data.labelling import label_columns
 from decentralized.data.labelling.column_roles import (
     TEXT_COLUMNS,
     RoleRequest,
@@ -33,21 +33,22 @@ from decentralized.data.labelling.column_roles import (
 )
 from decentralized.data.labelling.folder_layouts import labelled_files
 from decentralized.data.labelling.label_targets import read_flags
-from decentralized.data.labelling.part_names import name_part_by_first_word, name_part_folders
+from decentralized.data.labelling.part_names import name_part_folders
 from decentralized.data.labelling.sample_list import PARTS, SUBMISSION, Found, Kind, Sample
 from decentralized.data.labelling.sample_parts import divide, draw_test_samples
 from decentralized.data.labelling.table_of_files import list_samples, read_label_columns
 from decentralized.data.labelling.table_parts import find_table_parts, leave_out_other_splits
 from decentralized.data.readers.file_digests import digest_wording
 from decentralized.data.readers.saved_texts import is_saved_dataset, read_saved_splits
+from decentralized.data.tables.cell_style import USUAL_STYLE, CellStyle
 from decentralized.data.tables.earlier_runs import leave_out_runs
 from decentralized.data.tables.folder_columns import add_folder_columns, read_folder_columns
 from decentralized.data.tables.headers import name_table
 from decentralized.data.tables.nested_columns import BINARY, NESTED, join_texts, unpack_cells
 from decentralized.data.tables.notation import read_categories
+from decentralized.data.tables.separated_text import SAMPLE
 from decentralized.data.tables.table_files import (
     LINES,
-    SAMPLE,
     SHEETS,
     Table,
     long_cells,
@@ -58,10 +59,8 @@ from decentralized.data.tables.table_files import (
     text_of,
 )
 from decentralized.data.tables.unread_files import is_data_table, say_unread
-from decentralized.former_names import forward_names
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.notes import NoteKind, get_fact, get_kind
-from decentralized.utils.stored.formats import FORMAT, Rules
 
 TABLES = (".csv", ".tsv", ".parquet", ".arff", ".json", *LINES, *SHEETS)
 WRAPPED = re.compile(r"""(b|[{\[]\s*)(['"]).*['"][\]}]?""", re.DOTALL)  # bytes, lists, objects as programs print them
@@ -94,21 +93,20 @@ def read_texts(path: Path, options: ReadOptions) -> Found:
     """The texts of a folder or a file: with labels and parts for classification; for language with owners, and with
     parts where people have them. Raises UsageError where there are none, or where it is not clear what they are."""
     if is_saved_dataset(path):
-        saved, skipped = read_saved_splits(path, options.rules)
+        saved, skipped = read_saved_splits(path)
         found = read_rows(path, saved, options)
         found.skipped += skipped
         return found
     files, others = ([str(path)], []) if path.is_file() else find_files(path, FILES.suffixes)
-    if path.is_file() and is_text_table(path, options.rules, is_alone=not options.language):
+    if path.is_file() and is_text_table(path, is_alone=not options.language):
         files, others = [], files
     run_notes: list[str] = []
-    if options.rules.has_separate_rows:
-        files, _ = leave_out_runs(path, files)
-        others, run_notes = leave_out_runs(path, others)
-    tables = [Path(file) for file in others if path.is_file() or is_text_table(Path(file), options.rules)]
+    files, _ = leave_out_runs(path, files)
+    others, run_notes = leave_out_runs(path, others)
+    tables = [Path(file) for file in others if path.is_file() or is_text_table(Path(file))]
     usual = [file for file in tables if suffix_of(file) not in (".arff", ".json")]
-    tables = usual or (tables if options.rules.has_one_table_path else [])
-    about = [file for file in files if options.rules.has_one_table_path and DESCRIPTION.fullmatch(Path(file).name)]
+    tables = usual or tables
+    about = [file for file in files if DESCRIPTION.fullmatch(Path(file).name)]
     if tables and all(ABOUT.match(os.path.basename(file)) or file in about for file in files):
         files = []
     if not files and not tables:
@@ -116,17 +114,16 @@ def read_texts(path: Path, options: ReadOptions) -> Found:
     if not files:
         found = _read_tables(path, tables, options)
         found.notes += run_notes
-        if options.rules.has_record_files:
-            found.notes += say_unread(sorted(set(map(Path, others)) - set(tables)), tables)
+        found.notes += say_unread(sorted(set(map(Path, others)) - set(tables)), tables)
         found.skipped += say_skipped(about, "a description of the tables", "descriptions of the tables")
         return found
     if path.is_file() and not options.language:
         raise UsageError(f"text: {path} is one text without a label; {EXPECTED}")
     if options.language:
-        found = _of_owners(path, files, options.rules)
+        found = _of_owners(path, files)
         found.skipped += FILES.say_others(others)
     else:
-        found = labelled_files(path, FILES, options.rules, may_have_one_class=options.may_have_one_class)
+        found = labelled_files(path, FILES, may_have_one_class=options.may_have_one_class)
     found = _with_texts(path, found)
     if options.label_kind == "value" and not options.language:
         labels = pd.DataFrame({"label": [one.label for one in found.samples]}, dtype=object)
@@ -135,29 +132,26 @@ def read_texts(path: Path, options: ReadOptions) -> Found:
     return found
 
 
-def is_text_table(file: Path, rules: Rules, is_alone: bool = False) -> bool:
+def is_text_table(file: Path, is_alone: bool = False) -> bool:
     """Return whether a file may be a table of texts. A .json file must have records, unless it ``is_alone``: then its
     reader says what is wrong."""
     if suffix_of(file) == ".json":
-        return rules.has_record_files and (is_alone or is_data_table(file))
+        return is_alone or is_data_table(file)
     return suffix_of(file) in TABLES
 
 
 def _read_tables(path: Path, files: list[Path], options: ReadOptions) -> Found:
     """Return the texts in some tables, with the parts that the names of the files give."""
     notes: list[str] = []
-    if options.rules.has_longer_part_names and path.is_dir():
-        files, notes = leave_out_other_splits(path, files, options.rules)
+    if path.is_dir():
+        files, notes = leave_out_other_splits(path, files)
     with long_cells():
-        tables = [read_table(file, rules=options.rules) for file in files]
-    tables = [_named(table, options.text_column, options.rules) for table in tables]
-    if options.rules.has_folder_columns and path.is_dir():
+        tables = [read_table(file) for file in files]
+    tables = [_named(table, options.text_column) for table in tables]
+    if path.is_dir():
         tables = [add_folder_columns(table, read_folder_columns(table.file.relative_to(path))) for table in tables]
-    if options.rules.has_longer_part_names:
-        parts, part_notes = find_table_parts(path, tables)
-        notes += part_notes
-    else:
-        parts = [name_part_by_first_word(file.name) for file in files]
+    parts, part_notes = find_table_parts(path, tables)
+    notes += part_notes
     found = read_rows(path, zip(tables, parts, strict=True), options)
     found.notes += notes
     return found
@@ -179,7 +173,7 @@ def _draw_test_texts(found: Found, kind: Kind) -> None:
 # ---- files -------------------------------------------------------------------------------------------------------
 
 
-def _of_owners(path: Path, files: list[str], rules: Rules) -> Found:
+def _of_owners(path: Path, files: list[str]) -> Found:
     """Files whose owners are the folders that they lie in, or the files themselves; below train and test, where there
     is a folder of that name."""
     places = [os.path.relpath(file, path).split(os.sep) if path.is_dir() else [path.name] for file in files]
@@ -187,7 +181,7 @@ def _of_owners(path: Path, files: list[str], rules: Rules) -> Found:
         if places[0][0].lower() in PARTS:
             break
         places = [place[1:] for place in places]  # the folder that an archive was packed in
-    parts = name_part_folders({place[0] for place in places if len(place) > 1}, rules)
+    parts = name_part_folders({place[0] for place in places if len(place) > 1})
     in_parts = "train" in parts.values()
     samples, beside = [], []
     for file, place in zip(files, places, strict=True):
@@ -241,7 +235,7 @@ def read_rows(
     tables = list(zip(annotated, parts, strict=True))
     if not options.language:
         tables = _leave_out_unlabelled_tables(tables, request, found)
-    is_one_path, of_labels = options.rules.has_one_table_path, []
+    of_labels = []
     for table, part in tables:
         names = list(table.cells)
         place = displayable(os.path.relpath(table.file, path) if path.is_dir() else path.name)
@@ -266,8 +260,8 @@ def read_rows(
             found.notes.append(f"{table.file.name}: a language model does not use the labels in the column {label!r}")
         samples = []
         if not label and not options.language:
-            flags = table.cells.drop(columns=[text, *roles.checked] if options.rules.has_column_roles else [text])
-            samples = read_label_columns(flags.apply(read_categories, is_cased=True) if is_one_path else flags, labels)
+            flags = table.cells.drop(columns=[text, *roles.checked])
+            samples = read_label_columns(flags.apply(read_categories, is_cased=True), labels)
         if label is None and not options.language and not samples:
             raise UsageError(
                 f"text: {table.file} has no column 'label' (its columns are {listed(names, most=6)}): set the label "
@@ -283,8 +277,7 @@ def read_rows(
                 f"{place}: texts are read from the column {text!r}, not from {listed(unread, most=3)}; --text_column "
                 "chooses another"
             )
-        if options.rules.has_nested_cells:
-            table = join_texts(table, text)
+        table = join_texts(table, text)
         filled = table.cells[text][table.cells[text] != ""].iloc[:SAMPLE]
         if 2 * filled.str.fullmatch(WRAPPED).sum() > len(filled):
             found.notes.append(
@@ -294,10 +287,7 @@ def read_rows(
         if label:
             table = fill_labels(table, label, sources, options)
             of_labels.append(replace(table, cells=table.cells[[label]]))
-        if options.rules.has_checked_parts:
-            parts_R = label_columns.read_part_column(table.cells.drop(columns=labels), roles.part, part, sources)
-        else:
-            parts_R = legacy.read_parts(table.cells, part)
+        parts_R = label_columns.read_part_column(table.cells.drop(columns=labels), roles.part, part, sources)
         if not samples:
             samples = [Sample("", name) for name in _cells(table, label)]
         rows = zip(sources, parts_R, samples, _cells(table, text), _cells(table, owner), strict=True)
@@ -305,7 +295,7 @@ def read_rows(
             name = displayable(row.label)
             found.samples.append(Text(source, name, of, row.findings, text=words, owner=displayable(who)))
     texts = [sample for sample in found.samples if isinstance(sample, Text)]
-    if is_one_path and any(one.owner for one in texts):
+    if any(one.owner for one in texts):
         owners, notes = label_columns.read_owners([one.owner for one in texts])
         found.samples = [replace(one, owner=owner) for one, owner in zip(texts, owners, strict=True)]
         found.notes += notes
@@ -315,7 +305,7 @@ def read_rows(
         found.samples = [replace(sample, label=row.label, findings=row.findings) for sample, row in pairs]
         _leave_out_unlabelled(found)
     elif not options.language:
-        if is_one_path and found.samples and len(of_labels) == len(tables):
+        if found.samples and len(of_labels) == len(tables):
             _take_scores(found, of_labels, options.label_kind)
         if found.target is None:
             _take_classes(found, options)
@@ -323,7 +313,7 @@ def read_rows(
         raise UsageError(f"text: {path} has no texts{' with labels' if not options.language else ''}; {EXPECTED}")
     if not options.language:
         order = {sample.file: i for i, sample in enumerate(found.samples)}
-        divide(path, found, ROWS, by_hand=False, in_order=options.rules.has_texts_in_order, rules=options.rules)
+        divide(path, found, ROWS, by_hand=False)
         _draw_test_texts(found, ROWS)
         found.samples.sort(key=lambda sample: (sample.part == "test", order[sample.file]))
     return found
@@ -371,13 +361,12 @@ def _take_scores(found: Found, tables: list[Table], kind: str | None) -> None:
 
 def _take_classes(found: Found, options: ReadOptions) -> None:
     """Give the texts labels that compare as values."""
-    rules = options.rules
-    missing = options.missing_values if rules.has_shared_label_reading else ()
+    missing = options.missing_values
     written = labels = [sample.label for sample in found.samples]
-    if rules.has_one_table_path and not any(sample.findings for sample in found.samples):
-        labels, notes = label_columns.read_classes(written, is_minus_missing=not rules.has_annotations, missing=missing)
+    if not any(sample.findings for sample in found.samples):
+        labels, notes = label_columns.read_classes(written, is_minus_missing=False, missing=missing)
         found.notes += notes
-    elif rules.has_labels_as_values:
+    else:
         labels = label_columns.normalize_labels(written)
         if "-1" in written and not all(labels):
             found.notes.append("the label -1 means that a text has no label: write a word where it is a class")
@@ -396,44 +385,43 @@ def is_in_words(column: pd.Series) -> bool:
     return sum(len(cell.split(None, WORDS)) >= WORDS for cell in column.tolist()) > len(column) / 2
 
 
-def _find_text_column(table: Table, asked: str | None, rules: int) -> str | None:
+def _find_text_column(table: Table, asked: str | None) -> str | None:
     """Return the column of the texts. Raise UsageError if the one that is ``asked`` for is not there."""
-    options = ReadOptions(text_column=asked, rules=Rules(rules))
+    options = ReadOptions(text_column=asked)
     check_column_flags(list(table.cells), options, "text_column")
     return decide_roles([table], RoleRequest("texts", options)).content
 
 
-def text_column_of(table: Table, asked: str | None, rules: int = FORMAT) -> pd.Series | None:
+def text_column_of(table: Table, asked: str | None) -> pd.Series | None:
     """The cells of the column that holds the texts; None where no column is called so."""
-    named = _unpack(_named(table, asked, rules), asked, rules)
-    column = _find_text_column(named, asked, rules)
+    named = _unpack(_named(table, asked), asked)
+    column = _find_text_column(named, asked)
     return None if column is None else named.cells[column]
 
 
-def _unpack(table: Table, asked: str | None, rules: int) -> Table:
+def _unpack(table: Table, asked: str | None) -> Table:
     """Return a table whose texts are plain, also where they lie in lists or objects."""
-    if not Rules(rules).has_nested_cells:
-        return table
     names = [asked] if asked else TEXT_COLUMNS
     table = unpack_cells(table, kept=names)
     column = find_name(list(table.cells), names)
     return table if column is None else join_texts(table, column)
 
 
-def rows_of_text(file: Path, known: str | None = None, rules: int = FORMAT) -> list[tuple[str, str]]:
+def rows_of_text(file: Path, known: str | None = None, style: CellStyle = USUAL_STYLE) -> list[tuple[str, str]]:
     """The texts of a new table, each with its place. ``known``: their column in the training. Raises UsageError where
     no column is called so, or as theirs usually are."""
-    if not is_text_table(file, Rules(rules)) and suffix_of(file) == ".json":
+    if not is_text_table(file) and suffix_of(file) == ".json":
         return [(displayable(str(file)), text_of(file)[0])]
     with long_cells():
-        whole = read_table(file, rules=rules)
+        whole = read_table(file, style=style)
         upper_cells = whole.cells.iloc[:SAMPLE].to_numpy().flat
         has_known = bool(known) and plain_name(str(known)) in map(plain_name, upper_cells)
-        table = _named(whole, known if has_known else None, rules)
-    if known and not has_known and Rules(rules).has_nested_cells:  # it may be a key of an object
-        has_known = find_name(list(unpack_cells(table).cells), [known]) is not None
-    table = _unpack(table, known if has_known else None, rules)
-    column = _find_text_column(table, known if has_known else None, rules)
+        table = _named(whole, known if has_known else None)
+    if not style.prints_nested:
+        if known and not has_known:  # it may be a key of an object
+            has_known = find_name(list(unpack_cells(table).cells), [known]) is not None
+        table = _unpack(table, known if has_known else None)
+    column = _find_text_column(table, known if has_known else None)
     if column is None:
         names = listed(list(table.cells), most=6)
         raise UsageError(
@@ -445,24 +433,10 @@ def rows_of_text(file: Path, known: str | None = None, rules: int = FORMAT) -> l
     return [(f"{displayable(str(file))}, line {line}", text) for line, text in rows if text]
 
 
-def _named(table: Table, asked: str | None, rules: int = FORMAT) -> Table:
-    """The rows below the one that names the columns; in older formats the first one, but for titles, which have fewer
-    cells."""
-    if Rules(rules).has_one_table_path and len(table.cells):
-        return name_table(table, wanted=[asked] if asked else TEXT_COLUMNS, rules=rules)
-    upper = table.cells.iloc[:SAMPLE]
-    filled_R = (upper != "").sum(axis=1).to_numpy()
-    wanted = {plain_name(name) for name in ([asked] if asked else TEXT_COLUMNS)}
-    named = (row for row in range(len(upper)) if wanted & set(map(plain_name, upper.iloc[row])))
-    header = next((row for row in named if (filled_R[:row] < filled_R[row]).all()), 0)
-    names = [displayable(name) for name in table.cells.iloc[header]] if len(table.cells) else []
-    if twice := [name for name in names if name and names.count(name) > 1]:
-        raise UsageError(f"text: {table.file}: the column {twice[0]!r} is duplicated: delete one")
-    return table.below(header, names) if names else table
+def _named(table: Table, asked: str | None) -> Table:
+    """The rows below the one that names the columns."""
+    return name_table(table, wanted=[asked] if asked else TEXT_COLUMNS) if len(table.cells) else table
 
 
 def _cells(table: Table, column: str | None) -> list[str]:
     return [""] * len(table.cells) if column is None else table.cells[column].tolist()
-
-
-forward_names(__name__)

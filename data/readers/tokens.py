@@ -18,7 +18,6 @@ import numpy as np
 from decentralized.utils.errors import UsageError, advise_extra, in_short
 from decentralized.utils.files import read_bytes
 from decentralized.utils.hub import read_tokenizer
-from decentralized.utils.stored.formats import FORMAT, Rules
 
 BYTES, LEARNED = "bytes", "bpe"
 
@@ -89,15 +88,14 @@ class Tokenizer:
         return str(self._rules.decode(kept, skip_special_tokens=False))
 
 
-def rules_of(asked: str, rules: int = FORMAT) -> str:
+def rules_of(asked: str) -> str:
     """Return what ``--tokenizer`` names: 'bytes', 'bpe', or the text of a tokenizer.json. Raises UsageError where
     there is none."""
     if asked in (BYTES, LEARNED):
         return asked
     if asked.startswith("hf:"):
         name = os.path.expanduser(asked.removeprefix("hf:"))
-        keeps_case = not Rules(rules).has_published_use
-        return read_tokenizer(name, keeps_case=keeps_case, asks_base=Rules(rules).has_all_published_settings)
+        return read_tokenizer(name)
     if not Path(asked).is_file():
         raise UsageError(f"--tokenizer {asked}: use {BYTES}, {LEARNED}, hf:NAME, or the path of a tokenizer.json")
     try:

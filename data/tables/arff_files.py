@@ -13,9 +13,9 @@ from pathlib import Path
 import numpy as np
 import pandas as pd
 
+from decentralized.data.tables.cell_style import USUAL_STYLE, CellStyle
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.notes import Note, NoteKind
-from decentralized.utils.stored.formats import FORMAT, Rules
 
 QUOTED = r"""'(?:[^'\\]|\\.)*+'|"(?:[^"\\]|\\.)*+\""""
 ATTRIBUTE = re.compile(rf"@attribute\s+({QUOTED}|[^\s{{]+)\s*(\{{|\w+)\s*({QUOTED}|[^\s%]*)", re.IGNORECASE)
@@ -41,13 +41,13 @@ class Attributes:
 
 
 def parse_arff(
-    file: Path, text: str, rules: int = FORMAT
+    file: Path, text: str, style: CellStyle = USUAL_STYLE
 ) -> tuple[pd.DataFrame, np.ndarray, dict[str, str], list[str]]:
     """Split the text of an ARFF file into cells. Raise UsageError if it is not dense ARFF.
 
     Return the cells, the line of each row, the type of each column, and notes. The first row of cells holds the names,
     and a missing value is an empty cell."""
-    has_exact_cells = Rules(rules).has_exact_cells
+    has_exact_cells = not style.is_inexact
     lines = _iterate_lines(text)
     attributes = _read_attributes(file, lines)
     rows, line_numbers, weight_count = _read_rows(file, lines, len(attributes.names), drops_weights=has_exact_cells)

@@ -13,9 +13,9 @@ import numpy as np
 import pandas as pd
 
 from decentralized.data.core.held_files import Spool
+from decentralized.data.tables.cell_style import CellStyle
 from decentralized.data.tables.nested_cells import hold_bytes
 from decentralized.utils.files import parse_json
-from decentralized.utils.stored.formats import Rules
 
 PIECE = 256  # rows of bytes that are in memory at once
 ARROW_FILE = b"ARROW1"  # how such a file begins
@@ -29,28 +29,28 @@ def open_parquet(file: Path) -> Any:
     return parquet.ParquetFile(file, buffer_size=BUFFER, pre_buffer=False)
 
 
-def read_parquet(file: Path, rows: int | None, rules: Rules) -> pd.DataFrame:
+def read_parquet(file: Path, rows: int | None, style: CellStyle) -> pd.DataFrame:
     """Return a Parquet file, or its first ``rows``, with classes by their names and with its index as columns."""
     with open_parquet(file) as opened:
         schema = opened.schema_arrow
-        binary = _list_binary_columns(schema) if rules.has_nested_cells else []
+        binary = _list_binary_columns(schema) if not style.prints_nested else []
         plain = [name for name in schema.names if name not in binary] if binary else None
         if rows is not None and opened.metadata.num_rows > rows:
             table = next(opened.iter_batches(rows, columns=plain)).to_pandas()
         else:
             table = opened.read(plain, use_pandas_metadata=True).to_pandas()
-        _name_classes(table, schema.metadata, rules)
+        _name_classes(table, schema.metadata, style)
         for name in binary:
             batches = opened.iter_batches(PIECE, columns=[name], use_threads=False)
             _add_files(table, name, schema.names, (batch.column(0) for batch in batches))
         if table.index.name is not None or isinstance(table.index, pd.DatetimeIndex | pd.MultiIndex):
             table = _move_index_to_columns(table)
-        if rules.has_exact_cells:
+        if not style.is_inexact:
             _restore_whole_numbers(table, opened)
     return table
 
 
-def read_arrow(file: Path, rows: int | None, rules: Rules) -> pd.DataFrame:
+def read_arrow(file: Path, rows: int | None, style: CellStyle) -> pd.DataFrame:
     """Return an Arrow file, or its first ``rows``, with classes by their names."""
     import pyarrow as pa
 
@@ -61,18 +61,18 @@ def read_arrow(file: Path, rows: int | None, rules: Rules) -> pd.DataFrame:
     batches = list(_read_batches(file, plain, rows))
     columns = pa.Table.from_batches(batches, pa.schema([schema.field(name) for name in plain]))
     table = columns.slice(0, rows).to_pandas(integer_object_nulls=True)
-    _name_classes(table, schema.metadata, rules)
+    _name_classes(table, schema.metadata, style)
     for name in binary:
         _add_files(table, name, schema.names, (batch.column(name) for batch in _read_batches(file, [name], rows)))
     return table
 
 
-def read_nested_columns(arrow: Any, rules: Rules) -> pd.DataFrame:
+def read_nested_columns(arrow: Any, style: CellStyle) -> pd.DataFrame:
     """Return the columns of lists and objects in a table of pyarrow, but no files."""
     binary = _list_binary_columns(arrow.schema)
     names = [column.name for column in arrow.schema if column.type.num_fields and column.name not in binary]
     table = pd.DataFrame({name: pd.Series(arrow.column(name).to_pylist(), dtype=object) for name in names})
-    _name_classes(table, arrow.schema.metadata, rules)
+    _name_classes(table, arrow.schema.metadata, style)
     return table
 
 
@@ -135,12 +135,12 @@ def class_names(metadata: dict[bytes, bytes] | None) -> dict[str, list[str]]:
     return {name: about["names"] for name, about in features.items() if isinstance(about, dict) and about.get("names")}
 
 
-def _name_classes(table: pd.DataFrame, metadata: dict[bytes, bytes] | None, rules: Rules) -> None:
+def _name_classes(table: pd.DataFrame, metadata: dict[bytes, bytes] | None, style: CellStyle) -> None:
     """Replace the numbers of classes by their names, also in lists."""
     for name, classes in class_names(metadata).items():
         if name in table:
             table[name] = table[name].map(dict(enumerate(classes)))
-    for name, about in _read_features(metadata).items() if rules.has_nested_cells else ():
+    for name, about in _read_features(metadata).items() if not style.prints_nested else ():
         item = about[0] if isinstance(about, list) else about.get("feature")
         if name in table and isinstance(item, dict) and item.get("names"):
             names = dict(enumerate(item["names"]))

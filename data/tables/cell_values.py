@@ -18,8 +18,6 @@ from dataclasses import dataclass
 import numpy as np
 import pandas as pd
 
-from decentralized.utils.stored.formats import FORMAT, Rules
-
 MISSING = frozenset(
     "|na|nan|n/a|n.a.|#n/a|#na|#nv|null|#null!|none|nil|missing|-|--|---|–|—|?|.|..|...|#value!|#ref!|#div/0!|#num!"
     "|#name?|k.a.|n.d.|nd".split("|")
@@ -122,7 +120,6 @@ MONTH_OF = {start: m for m, starts in enumerate(MONTHS, start=1) for start in st
 ORDERS = ("ymd", "dmy", "mdy")
 PART = r"(?:[^\W\d]+\.?|\d{1,4})"
 BEFORE = rf"(?:[^\W\d]+[.,]*\s+(?={PART}(?:[\s./,-]+{PART}){{2}}(?!\d*[:.h]\d)))?"  # a weekday, before three parts
-OLD_BEFORE = r"(?:[^\W\d]+[.,]*\s+(?=\d+[\s./-]))?"  # until format 4, also the month of 'Mar 1 2023'
 DATE = re.compile(
     r"(?P<date>(?:[^\W\d]+\.?|\d{1,4})(?:[\s./,-]+(?:[^\W\d]+\.?|\d{1,4})){1,2}|\d{8})"
     r"(?:[t\s,]+(?P<time>\d{1,2}(?:[:.h]\d\d|\s*[ap]\.?m).*))?"
@@ -162,8 +159,8 @@ class Times:
         return np.isfinite(next(iter(self.by_order.values())))
 
 
-def times(column: pd.Series, rules: int = FORMAT, has_all_orders: bool = False) -> Times:
-    """All that the cells can mean. ``rules``: the format whose rules the run follows. ``has_all_orders``: also
+def times(column: pd.Series, has_all_orders: bool = False) -> Times:
+    """All that the cells can mean. ``has_all_orders``: also
     those that fit fewer cells."""
     plain_R = column.str.fullmatch(r"\d{1,7}(\.\d*)?").to_numpy(dtype=bool)
     iso_R = _seconds(pd.to_datetime(column.mask(plain_R, ""), format="ISO8601", errors="coerce", utc=True))
@@ -173,8 +170,7 @@ def times(column: pd.Series, rules: int = FORMAT, has_all_orders: bool = False) 
     texts = column[rest_R].str.lower()
     for pattern, begin in PERIODS:
         texts = texts.str.replace(pattern, begin, regex=True)
-    before = BEFORE if Rules(rules).has_own_notation else OLD_BEFORE
-    parts = texts.str.extract("".join(("^", before, DATE.pattern, "$")))
+    parts = texts.str.extract("".join(("^", BEFORE, DATE.pattern, "$")))
     day_codes, dates = pd.factorize(parts["date"].fillna(""))
     clock_codes, clocks = pd.factorize(parts["time"].fillna(""))
     clock_R = np.array([_clock(text) for text in clocks])[clock_codes]

@@ -22,7 +22,8 @@ import pandas as pd
 
 from decentralized.data.tables.cell_values import times
 from decentralized.data.tables.notation import NO_NUMBER, parse_amounts
-from decentralized.data.tables.table_files import SAMPLE, Table, one_line, plain_name
+from decentralized.data.tables.separated_text import SAMPLE
+from decentralized.data.tables.table_files import Table, one_line, plain_name
 from decentralized.utils.process.command import compute_once
 
 T = TypeVar("T")

@@ -13,12 +13,12 @@ import numpy as np
 import pandas as pd
 
 from decentralized.data.tables.cell_values import times
-from decentralized.data.tables.header_rows import MOSTLY as MOSTLY, Header, join_header_rows, judge_once, read_names
+from decentralized.data.tables.header_rows import MOSTLY, Header, join_header_rows, judge_once, read_names
 from decentralized.data.tables.notation import NO_NUMBER, parse_amounts
-from decentralized.data.tables.table_files import SAMPLE, Table, one_line, plain_name, shortened
+from decentralized.data.tables.separated_text import SAMPLE
+from decentralized.data.tables.table_files import Table, one_line, plain_name, shortened
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.notes import Note, NoteKind
-from decentralized.utils.stored.formats import FORMAT, Rules
 
 LAST = 6  # rows, among which totals and footnotes stand
 TOTAL = re.compile(
@@ -33,13 +33,14 @@ FOOTNOTE = re.compile(r"[*#©`]|(?:sources?|notes?|quelle|stand)\b|(?:\S+ ){3}",
 
 
 def name_table(
-    table: Table, wanted: Collection[str] = (), known: Sequence[str] = (), is_new: bool = False, rules: int = FORMAT
+    table: Table, wanted: Collection[str] = (), known: Sequence[str] = (), is_new: bool = False, may_join: bool = True
 ) -> Table:
     """Find the header of a table. Return the rows of data with named columns, and with notes on the rows left out.
 
     wanted: names of which a header has at least one
     known: names for the columns if there is no header, from a training table that had none
     is_new: whether the rows are to be predicted, so that a row in doubt stays
+    may_join: whether the header may have several rows
 
     Raise UsageError if the table is empty, or has a name twice."""
     if not len(table.cells):
@@ -49,7 +50,7 @@ def name_table(
     else:
         first_row, has_names = find_header(table.cells.iloc[:SAMPLE], wanted)
     joined = None
-    if Rules(rules).has_joined_headers and not table.types:
+    if may_join and not table.types:
         joined = join_header_rows(table, first_row, has_names, wanted, is_new)
 
     if joined and not _has_only_units(table, joined, is_new):

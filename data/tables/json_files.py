@@ -12,14 +12,13 @@ from decentralized.utils.files import parse_json
 Records = list[dict[str, Any]]
 
 
-def parse_lines(file: Path, text: str, is_strict: bool) -> tuple[Records, list[int]]:
-    """Return the object in each line, and the numbers of these lines. ``is_strict``: refuse NaN, which Python writes
-    for a missing number."""
+def parse_lines(file: Path, text: str) -> tuple[Records, list[int]]:
+    """Return the object in each line, and the numbers of these lines. Python writes NaN for a missing number."""
     records, line_numbers = [], []
     for number, line in enumerate(text.split("\n"), start=1):
         if line.strip():
             try:
-                records.append(dict(parse_json(line, allows_nan=not is_strict)))
+                records.append(dict(parse_json(line, allows_nan=True)))
             except (TypeError, ValueError) as error:
                 raise UsageError(f"{file}, line {number} is not a JSON object ({error})") from error
             line_numbers.append(number)
@@ -33,7 +32,7 @@ def parse_records(file: Path, text: str) -> tuple[Records, list[int]]:
         content = json.loads(text)
     except (ValueError, RecursionError) as error:
         if getattr(error, "msg", "") == "Extra data":
-            return parse_lines(file, text, is_strict=False)
+            return parse_lines(file, text)
         raise UsageError(f"{file} is not valid JSON ({error}): export it again") from error
     arrays = content.values() if isinstance(content, dict) else [content]
     arrays = [array for array in arrays if _has_objects(array)]

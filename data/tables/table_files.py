@@ -32,17 +32,13 @@ import numpy as np
 import pandas as pd
 
 from decentralized.data.tables.arff_files import parse_arff
-from decentralized.data.tables.arrow_files import class_names as class_names, open_parquet, read_arrow, read_parquet
+from decentralized.data.tables.arrow_files import open_parquet, read_arrow, read_parquet
+from decentralized.data.tables.cell_style import USUAL_STYLE, CellStyle
 from decentralized.data.tables.json_files import parse_lines, parse_records
-from decentralized.data.tables.nested_cells import (
-    HALVES as HALVES,
-    hold_cells,
-    is_nested_type,
-    write_cell as write_cell,
-)
+from decentralized.data.tables.nested_cells import hold_cells, is_nested_type, write_cell
 from decentralized.data.tables.separated_text import (
     PLAIN_QUOTE,
-    SAMPLE as SAMPLE,
+    SAMPLE,
     count_cells,
     find_separator,
     has_plain_quotes,
@@ -53,7 +49,6 @@ from decentralized.utils.errors import UsageError, in_short
 from decentralized.utils.files import LARGEST_FILE, is_binary, read_bytes
 from decentralized.utils.process.machine import free_memory
 from decentralized.utils.process.notes import Note, NoteKind
-from decentralized.utils.stored.formats import FORMAT, Rules
 
 MOST_ROWS = 5_000_000
 CELL_BYTES = 40  # that reading a cell takes at least: that of one digit
@@ -205,36 +200,34 @@ def long_cells() -> Iterator[None]:
         csv.field_size_limit(limit)
 
 
-def read_table(file: Path, whole: bool = False, rules: int = FORMAT, beginning: bool = False) -> Table:
-    """The cells of a file. ``whole``: its rows will be checked for missing cells. ``rules``: the format whose rules the
-    run follows. ``beginning``: the first rows are enough. Raises UsageError, in one line, for what is no table or too
-    large."""
+def read_table(file: Path, whole: bool = False, style: CellStyle = USUAL_STYLE, beginning: bool = False) -> Table:
+    """The cells of a file. ``whole``: its rows will be checked for missing cells. ``beginning``: the first rows are
+    enough. Raises UsageError, in one line, for what is no table or too large."""
     try:
-        return _read_cells(file, whole, rules, beginning)
+        return _read_cells(file, whole, style, beginning)
     except MemoryError as error:
         raise UsageError(f"{file} does not fit into memory: keep fewer rows or columns") from error
 
 
-def _read_cells(file: Path, whole: bool, rules: int, beginning: bool) -> Table:
+def _read_cells(file: Path, whole: bool, style: CellStyle, beginning: bool) -> Table:
     suffix, rows = suffix_of(file), SAMPLE if beginning else None
     if suffix in (".parquet", ".arrow", *SHEETS):
-        return _typed(file, partial(_sheet if suffix in SHEETS else _columns, rules, rows), Rules(rules))
-    if suffix in LINES or (suffix == ".json" and Rules(rules).has_record_files):
-        return _objects(file, beginning, Rules(rules))
+        return _typed(file, partial(_sheet if suffix in SHEETS else _columns, style, rows), style)
+    if suffix in LINES or suffix == ".json":
+        return _objects(file, beginning, style)
     text, encoding = text_of(file, beginning)
     notes: list[str] = [Note(f"in {encoding}", NoteKind.ENCODING)] if encoding != "UTF-8" else []
-    if suffix == ".arff" and Rules(rules).has_one_table_path:
+    if suffix == ".arff":
         _check_room(file, text.count(",") + text.count("\n"))
-        cells, line_R, types, of_arff = parse_arff(file, text, rules)
+        cells, line_R, types, of_arff = parse_arff(file, text, style)
         notes += of_arff
         return _trimmed(Table(file, cells, line_R, "", tuple(notes), types={one_line(k): v for k, v in types.items()}))
     hint = re.match(r"sep=(.)\n", text)  # for Excel
-    if Rules(rules).has_one_table_path:
-        text, mended = mend_quotes(file, text)
-        notes += mended
-    is_csv = Rules(rules).has_one_table_path and suffix in (".csv", ".tsv")
+    text, mended = mend_quotes(file, text)
+    notes += mended
+    is_csv = suffix in (".csv", ".tsv")
     separator = hint[1] if hint else find_separator(file, text, is_csv)
-    if Rules(rules).has_plain_quotes and has_plain_quotes(text, separator):
+    if has_plain_quotes(text, separator):
         text = text.replace('"', PLAIN_QUOTE)
     _check_room(file, text.count("\n") + (0 if separator == " " else text.count(separator)))
     cells, line_R = split_cells(file, text, separator)
@@ -350,7 +343,7 @@ def _refuse_binary(file: Path, data: bytes) -> None:
 # ---- files with types --------------------------------------------------------------------------------------------
 
 
-def _typed(file: Path, read: Callable[[Path], tuple[pd.DataFrame, int, tuple[str, ...]]], rules: Rules) -> Table:
+def _typed(file: Path, read: Callable[[Path], tuple[pd.DataFrame, int, tuple[str, ...]]], style: CellStyle) -> Table:
     """A file whose cells have types, as text all the same: a table has one way to be read."""
     try:
         cells, first, notes = read(file)
@@ -367,21 +360,21 @@ def _typed(file: Path, read: Callable[[Path], tuple[pd.DataFrame, int, tuple[str
         raise UsageError(f"{file} cannot be read ({what}): save the table as CSV") from error
     types, cells.attrs = cells.attrs.get("types", {}), {}
     is_number_RK = None if types else np.vectorize(_is_number, otypes=[bool])(cells.to_numpy(dtype=object))
-    texts = _write_columns((column.tolist() for _, column in cells.astype(object).items()), rules)
+    texts = _write_columns((column.tolist() for _, column in cells.astype(object).items()), style)
     return _trimmed(Table(file, texts, np.arange(len(texts)) + first, "", notes, None, types, is_number_RK))
 
 
-def _write_columns(columns: Iterable[list[Any]], rules: Rules) -> pd.DataFrame:
+def _write_columns(columns: Iterable[list[Any]], style: CellStyle) -> pd.DataFrame:
     """Return columns of values as cells."""
     cells = {}
     for k, values in enumerate(columns):
-        cells[k] = hold_cells(values) if has_nested_values(values, rules) else list(map(write_cell, values))
+        cells[k] = hold_cells(values) if has_nested_values(values, style) else list(map(write_cell, values))
     return pd.DataFrame(cells, dtype=object)
 
 
-def has_nested_values(values: Iterable[Any], rules: Rules) -> bool:
+def has_nested_values(values: Iterable[Any], style: CellStyle) -> bool:
     """Return whether any value is a list, an object or a file, and is not to be read as printed."""
-    return rules.has_nested_cells and any(map(is_nested_type, set(map(type, values))))
+    return not style.prints_nested and any(map(is_nested_type, set(map(type, values))))
 
 
 def _is_number(value: Any) -> bool:
@@ -400,17 +393,17 @@ def find_types(frame: pd.DataFrame) -> dict[str, str]:
     return {one_line(str(name)): find_type(column) for name, column in frame.items()}
 
 
-def _objects(file: Path, beginning: bool, rules: Rules) -> Table:
+def _objects(file: Path, beginning: bool, style: CellStyle) -> Table:
     """JSON: objects whose keys are the columns. The rows of an array are numbered from 1."""
     if suffix_of(file) in LINES:
-        rows, line_numbers = parse_lines(file, text_of(file, beginning)[0], is_strict=not rules.has_record_files)
+        rows, line_numbers = parse_lines(file, text_of(file, beginning)[0])
     else:
         rows, line_numbers = parse_records(file, text_of(file)[0])
     if beginning and suffix_of(file) not in LINES:
         rows, line_numbers = rows[:SAMPLE], line_numbers[:SAMPLE]
     names = list(dict.fromkeys(name for row in rows for name in row))
     _check_room(file, len(rows) * len(names))
-    cells = _write_columns(([name, *(row.get(name) for row in rows)] for name in names), rules)
+    cells = _write_columns(([name, *(row.get(name) for row in rows)] for name in names), style)
     if not names:
         return Table(file, cells, np.zeros(0, int), "")
     cells.iloc[0] = names
@@ -418,7 +411,7 @@ def _objects(file: Path, beginning: bool, rules: Rules) -> Table:
     return _trimmed(Table(file, cells, np.array([0, *line_numbers]), "", types=types))
 
 
-def _sheet(rules: int, rows: int | None, file: Path) -> tuple[pd.DataFrame, int, tuple[str, ...]]:
+def _sheet(style: CellStyle, rows: int | None, file: Path) -> tuple[pd.DataFrame, int, tuple[str, ...]]:
     """The sheet with the most filled cells, and a note where there are others."""
     data = read_bytes(file)
     if zipfile.is_zipfile(io.BytesIO(data)):
@@ -429,17 +422,14 @@ def _sheet(rules: int, rows: int | None, file: Path) -> tuple[pd.DataFrame, int,
         io.BytesIO(data), sheet_name=None, header=None, dtype=object, keep_default_na=False, nrows=rows
     )
     if rows is not None and sum(map(len, sheets.values())) > max(map(len, sheets.values())):
-        return _sheet(rules, None, file)  # which one is the fullest is seen at the end
-    if not Rules(rules).has_filled_cells:  # pandas reads empty cells as '', so the largest rectangle was taken
-        filled = {str(name): int(sheet.notna().sum().sum()) for name, sheet in sheets.items()}
-    else:
-        filled = {str(name): _count_filled(sheet) for name, sheet in sheets.items()}
+        return _sheet(style, None, file)  # which one is the fullest is seen at the end
+    filled = {str(name): _count_filled(sheet) for name, sheet in sheets.items()}
     fullest = max(filled, key=lambda name: filled[name])
     others = [repr(one_line(name)) for name, count in filled.items() if count and name != fullest]
     left_out = f"only the sheet {one_line(fullest)!r} is read, not {', '.join(others[:3])}"
     notes = (Note(left_out + ", ..." * (len(others) > 3), NoteKind.NOT_READ),) if others else ()
     sheet = sheets[fullest]
-    if Rules(rules).has_exact_cells:
+    if not style.is_inexact:
         for k in sheet:
             sheet[k] = _convert_durations(sheet[k])
     return sheet, 1, notes
@@ -462,19 +452,19 @@ def _count_filled(sheet: pd.DataFrame) -> int:
     return sum(int((column.map(write_cell) != "").sum()) for _, column in sheet.items())
 
 
-def _columns(rules: int, rows: int | None, file: Path) -> tuple[pd.DataFrame, int, tuple[str, ...]]:
+def _columns(style: CellStyle, rows: int | None, file: Path) -> tuple[pd.DataFrame, int, tuple[str, ...]]:
     """Parquet or Arrow, below a row of names."""
     if not file.is_file():
         read_bytes(file)  # says why
     if suffix_of(file) == ".arrow":
-        table = read_arrow(file, rows, Rules(rules))
+        table = read_arrow(file, rows, style)
     else:
         with open_parquet(file) as opened:
             row_count, column_count = opened.metadata.num_rows, opened.metadata.num_columns
         if row_count > MOST_ROWS:
             raise _too_long(file, row_count)
         _check_room(file, min(row_count, rows or row_count) * column_count)
-        table = read_parquet(file, rows, Rules(rules))
+        table = read_parquet(file, rows, style)
     names = pd.DataFrame([list(map(str, table.columns))], columns=table.columns, dtype=object)
     cells = pd.concat([names, table.astype(object)])
     cells.attrs = {"types": find_types(table)}

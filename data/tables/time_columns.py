@@ -14,9 +14,9 @@ import pandas as pd
 
 from decentralized.data.tables.cell_values import DAY, clock_times, numbers, regularity, times
 from decentralized.data.tables.headers import find_header, name_table
-from decentralized.data.tables.table_files import SAMPLE, Table, one_line, plain_name, shortened
+from decentralized.data.tables.separated_text import SAMPLE
+from decentralized.data.tables.table_files import Table, one_line, plain_name, shortened
 from decentralized.utils.errors import UsageError
-from decentralized.utils.stored.formats import FORMAT, Rules
 
 TIME_NAMES = {"time", "date", "datetime", "timestamp", "t", "step", "datum", "zeit", "day", "month", "year", "index"}
 DATE_WORDS = re.compile(r"date|datum|time|zeit|day|tag|fecha|data|jour|giorno|stamp|epoch|unix")
@@ -29,7 +29,6 @@ IN_PARTS = ("year", "month", "day", "hour")
 RUN_TOGETHER = re.compile(  # a date and a time of the day, as 2003122418 or 200312241800
     r"(19|20)\d\d(0[1-9]|1[0-2])(0[1-9]|[12]\d|3[01])([01]\d|2[0-4])([0-5]\d){0,2}"
 )
-ONE_HEADER_ROW = Rules.before("has_joined_headers")  # the first time shows where data begin
 WRITTEN = {"ymd": "year first", "dmy": "day first", "mdy": "month first"}
 
 
@@ -46,15 +45,14 @@ class Timed:
     name: str = ""
 
 
-def with_times(raw: Table, rules: int = FORMAT) -> Timed:
-    """Find the names of the columns and the times. Rows at the end that have no time (totals, sources) are left out.
-    ``rules``: the format whose rules the run follows."""
+def with_times(raw: Table) -> Timed:
+    """Find the names of the columns and the times. Rows at the end that have no time (totals, sources) are left out."""
     if len(raw.cells) < 2 or raw.cells.shape[1] < 2:
         raise UsageError(f"timeseries: {raw.file} needs a header line and lines with a time and at least one value")
-    dated, column, first = _first_time(raw, rules)
+    dated, column, first = _first_time(raw)
     above_R = (raw.cells.iloc[:first] != "").sum(axis=1).to_numpy()
     header = int(above_R.argmax()) if first else -1
-    if Rules(rules).has_one_table_path and first > 1:
+    if first > 1:
         row, has_names = find_header(raw.cells.iloc[:SAMPLE], TIME_NAMES)
         header = row if has_names and row < first and above_R[row] >= (raw.cells.iloc[first] != "").sum() else header
     names = [one_line(cell) for cell in raw.cells.iloc[header]] if header >= 0 else [""] * raw.cells.shape[1]
@@ -65,35 +63,35 @@ def with_times(raw: Table, rules: int = FORMAT) -> Timed:
         raise UsageError(f"timeseries: {raw.file} has two columns called {twice[0]!r}: rename one")
     below = raw.cells.iloc[first - 1] if header + 1 < first else [""] * len(names)
     units = {name: text for name, text in zip(names, below, strict=True) if text}
-    table = _name_rows(raw, header, first, names) if Rules(rules).has_one_table_path else raw.below(first - 1, names)
+    table = _name_rows(raw, header, first, names)
     parts = [name for part in IN_PARTS for name in names if plain_name(name) == part]
     if not dated and [plain_name(name) for name in parts[:2]] == ["year", "month"]:
         dated, texts, gone = True, _together(table.cells[parts]), parts
     else:
         texts, gone = table.cells[names[column]], [names[column]]
     rest = replace(table, cells=table.cells.drop(columns=gone))
-    return _of_dates(rest, texts, units, rules) if dated else _of_numbers(rest, texts, units)
+    return _of_dates(rest, texts, units) if dated else _of_numbers(rest, texts, units)
 
 
 def _name_rows(raw: Table, header: int, first: int, names: list[str]) -> Table:
     """Return the rows from the first time on with their names. The times show where data begin, which the other cells
     cannot where sites have numbers for names."""
     if header < 0:
-        return name_table(raw, known=names, rules=ONE_HEADER_ROW)
+        return name_table(raw, known=names, may_join=False)
     rows = raw.select([header, *range(first, len(raw.cells))])
     notes = [f"the lines above line {raw.line_R[header]} are left out"] * (header > 0)
     notes += ["the lines between the names and the first time are left out as units"] * (first > header + 1)
-    return name_table(replace(rows, notes=(*raw.notes, *notes)), wanted=names, rules=ONE_HEADER_ROW)
+    return name_table(replace(rows, notes=(*raw.notes, *notes)), wanted=names, may_join=False)
 
 
-def _first_time(raw: Table, rules: int) -> tuple[bool, int, int]:
+def _first_time(raw: Table) -> tuple[bool, int, int]:
     """Whether times are dates, their column, and the row in which they begin: the first column of dates, or else one of
     numbers."""
     upper = raw.cells.iloc[:SAMPLE]
     named = [c for c in upper if TIME_NAMES & {plain_name(cell) for cell in upper[c]}]
     for dated, columns in ((True, upper), (False, named or upper.columns[:1])):  # numbers are called so, or stand first
         for column in columns:
-            known_R = times(upper[column], rules).known() if dated else np.isfinite(numbers(upper[column])[0])
+            known_R = times(upper[column]).known() if dated else np.isfinite(numbers(upper[column])[0])
             both_R = known_R & np.append(known_R[1:], True)  # a date in a title stands alone
             if both_R.any() and known_R.sum() >= 0.5 * (upper[column] != "").sum():
                 return dated, int(column), int(both_R.argmax())
@@ -112,9 +110,9 @@ def _together(parts: pd.DataFrame) -> pd.Series:
     return date if len(words) < 4 else date + "T" + words[3]
 
 
-def _of_dates(table: Table, texts: pd.Series, units: dict[str, str], rules: int) -> Timed:
+def _of_dates(table: Table, texts: pd.Series, units: dict[str, str]) -> Timed:
     """Dates, with the time of the day, or the hour, where it has a column of its own."""
-    by_order = times(texts, rules).by_order
+    by_order = times(texts).by_order
     hour = next((name for name in table.cells if plain_name(name) in HOURS), None)
     if hour is not None and texts.duplicated().any():
         hour_R = numbers(table.cells[hour])[0]

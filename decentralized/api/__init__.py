@@ -43,19 +43,17 @@ from decentralized.networks.weight_files import find_table_network, has_table_ne
 from decentralized.training.core.data_split import load_data
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.runner import train_seeds
-from decentralized.training.storage.legacy import use_stored_defaults
 from decentralized.training.storage.resolve import resolve_config
 from decentralized.training.storage.run_folder import find_run_folder, lock_run_folder
 from decentralized.utils.args import Config
 from decentralized.utils.config.data_flags import DescriptionFlags, ReaderFlags
 from decentralized.utils.config.fields import read_type_hints
-from decentralized.utils.config.legacy import rules_begun
+from decentralized.utils.config.named_run import find_record
 from decentralized.utils.config.parser import make_config, read_flags
 from decentralized.utils.errors import UsageError, unknown_name
 from decentralized.utils.process.progress import say
 from decentralized.utils.registry import DATASETS, NETWORKS, get_reader_name, knows, spell_dataset
 from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.formats import FORMAT, Rules
 from decentralized.utils.stored.later_model import mention_later_model
 from decentralized.utils.stored.sentences import DRAWING
 from decentralized.utils.user_code import allow_all, is_own, short
@@ -64,8 +62,15 @@ CHOICES = ("keep_samples", "drop_samples")
 OF_TABLES = ("owner_column", "label_kind", *read_type_hints(DescriptionFlags))  # flags that arrays do not have
 
 
+class UsualData(str):
+    """Mark the data that stand in where a program passes none. A continued run keeps its own."""
+
+
+DIGITS = UsualData("digits")
+
+
 def train(
-    data: Any = "digits", model: Any = None, *, workers: int | None = None, graph: Any = None, owners: Any = None,
+    data: Any = DIGITS, model: Any = None, *, workers: int | None = None, graph: Any = None, owners: Any = None,
     **flags: Any,
 ) -> Run:  # fmt: skip
     """Train a network on many workers and return the run.
@@ -85,7 +90,7 @@ def train(
 
     If a run with the same data and settings exists, it is continued or, if it has ended, returned. Pass
     ``overwrite=True`` to train it again. If your own code behaves differently than it did in that run, the new run gets
-    a folder beside the old one.
+    a folder beside the old one. A run that ``run_name`` names keeps its settings for all keywords that you omit.
 
     Raises UsageError for data or settings that cannot be trained, and if the run ``run_name`` was trained with
     different code.
@@ -96,7 +101,7 @@ def train(
     settings.setdefault("resume", not settings.get("overwrite"))
     with enter_call(data, model, graph, *settings.values()):
         settings = name_objects(model, graph, workers, settings)
-        settings = take_checked_column(data, settings, find_rules(settings))
+        settings = take_checked_column(data, settings)
         checked = settings.pop("checked_labels") if is_array(settings.get("checked_labels")) else None
         given, settings = take_data(data, owners, settings)
         settings = fit_inputs(model, settings)
@@ -145,7 +150,7 @@ def read_all_rows(
     given: GivenData | HeldData | None, settings: dict[str, Any]
 ) -> tuple[Config, Dataset, GivenData | None]:
     """Return a new run without the keywords that choose rows, its data, and what the program calls these."""
-    as_new_run = {"overwrite": True, "resume": False}  # a stored run on all rows may have another format
+    as_new_run = {"overwrite": True, "resume": False}  # which takes no settings from a stored run
     config = configure_run(settings | dict.fromkeys(CHOICES) | as_new_run)
     data = load_data(config)
     return config, data, given.describe(ReadOptions()) if isinstance(given, HeldData) else given  # as just read
@@ -175,31 +180,25 @@ def train_in_folder(config: Config, model: Any, given: GivenData | HeldData | No
 def take_data(data: Any, owners: Any, settings: dict[str, Any]) -> tuple[GivenData | HeldData | None, dict[str, Any]]:
     """Register the data of a program. Return them, and the keywords with those that follow from them."""
     settings, held = dict(settings), None
+    is_continued = find_record(Config, settings) is not None
+    if data is DIGITS and is_continued:
+        return None, settings
     if isinstance(data, str | os.PathLike | Arrays):
         if owners is not None:
             raise UsageError("owners= belongs to objects such as (X, y): for files, set owner_column=.")
     else:
-        gathered = gather_data(data, owners, settings | {"rules": find_rules(settings)})
+        gathered = gather_data(data, owners, settings)
         data = unpack_column(gathered, settings)
-        if data is not gathered and data.rules.has_column_roles:
+        if data is not gathered:
             settings.pop("ignore_columns", None)  # the unpacking has left them out
         settings = settle_columns(data, settings) | weigh_classes(data, settings)
         held = hold_data(data, settings, (find_start_reading(settings) or {}).get("given"))
-    if held is not None and not (isinstance(held, Frames) and takes_as_array(data, held, settings)):
+    if held is not None and not (isinstance(held, Frames) and takes_as_array(held, settings)):
         return held, settings | {"dataset_name": held.register()} | held.flags
     given, found = name_data(data, settings)
     if given is not None and isinstance(NETWORKS.get(name := settings.get("model") or "mlp"), str) and not is_own(name):
         check_shape(given)
-    return given, {"model": choose_network(given, settings), **settings, **found}
-
-
-def find_rules(settings: dict[str, Any]) -> Rules:
-    """Return the rules by which a program's data are read. A stored run reads its data as it did."""
-    rules = settings.get("rules")
-    if settings.get("run_name") and not settings.get("overwrite"):
-        folder = Path(settings.get("results_dir") or Config.results_dir, str(settings["run_name"]))
-        rules = rules_begun(folder, Config()) or rules
-    return Rules(rules or FORMAT)
+    return given, {"model": None if is_continued else choose_network(given, settings), **settings, **found}
 
 
 def settle_columns(gathered: Gathered, settings: dict[str, Any]) -> dict[str, Any]:
@@ -230,8 +229,7 @@ def find_options(run: Run) -> ReadOptions:
     if get_reader_name(flags["dataset_name"]) == "text":
         options["tokenizer"] = read_reading(run).get("tokenizer") or rules_of(flags["tokenizer"])
     is_language = (run.record.get("task") or {}).get("kind") == "language"
-    rules = Rules(run.record.get("execution", {}).get("rules", FORMAT))
-    return ReadOptions(**options, seconds=flags["sound_seconds"], rules=rules, language=is_language, progress=False)
+    return ReadOptions(**options, seconds=flags["sound_seconds"], language=is_language, progress=False)
 
 
 def choose_network(given: GivenData | None, settings: dict[str, Any]) -> str | None:
@@ -240,14 +238,10 @@ def choose_network(given: GivenData | None, settings: dict[str, Any]) -> str | N
     return (find_table_network(Path(settings["weights"])) or usual) if usual and settings.get("weights") else usual
 
 
-def takes_as_array(data: Any, frames: Frames, settings: dict[str, Any]) -> bool:
+def takes_as_array(frames: Frames, settings: dict[str, Any]) -> bool:
     """Return whether each column of a DataFrame is one feature, as in an array. The program's network or weights expect
-    that, and formats 1 to 7 read every DataFrame in this way."""
-    if not Rules(settings.get("rules") or FORMAT).has_described_columns:
-        return True
-    if not frames.has_only_numbers(settings.get("label_column")):
-        return False
-    return needs_plain_columns(settings) or continues_run_on_array(data, settings)
+    that."""
+    return frames.has_only_numbers(settings.get("label_column")) and needs_plain_columns(settings)
 
 
 def needs_plain_columns(settings: dict[str, Any]) -> bool:
@@ -260,20 +254,6 @@ def needs_plain_columns(settings: dict[str, Any]) -> bool:
         return True
     weights = settings.get("weights")
     return not has_table_network(Path(weights)) if weights else False
-
-
-def continues_run_on_array(data: Any, settings: dict[str, Any]) -> bool:
-    """Return whether these keywords name a stored run of the formats that read a DataFrame as an array."""
-    settings = dict(settings)
-    try:
-        array, flags_of_array = name_data(data, settings)
-        keywords = {"model": choose_network(array, settings), **settings, **flags_of_array}
-        flags = read_flags(Config, make_arguments(keywords, Config), "")
-        config = make_config(Config, flags, varied=True)
-    except UsageError:  # the data or the keywords do not suit an array, so there is no such run
-        return False
-    stored = use_stored_defaults(config, flags, find_run_folder)
-    return not stored.rules_in_force.has_described_columns
 
 
 def configure_run(settings: dict[str, Any]) -> Config:
@@ -352,8 +332,7 @@ def reopen_data(run: Run, data: Any, owners: Any, columns: dict[str, Any]) -> Gi
     name, held = run.config["dataset_name"], None
     flags = {flag: run.config.get(flag) for flag in ("text_column", "sample_rate")} | columns
     if not isinstance(data, str | os.PathLike | Arrays):
-        rules = run.record.get("execution", {}).get("rules", FORMAT)
-        gathered = gather_data(data, owners, flags | {"rules": rules})
+        gathered = gather_data(data, owners, flags)
         data = unpack_column(gathered, flags | {"dataset_name": get_reader_name(name)})
         if get_reader_name(name) != name:
             held = hold_data(data, flags | {"dataset_name": get_reader_name(name)}, read_reading(run).get("given"))

@@ -16,7 +16,15 @@ from typing import Any
 import numpy as np
 
 from decentralized.api import usual_records
-from decentralized.api.behaviour import RECORD, WEIGHTS, leave_no_trace, measure_behaviour, sketch_weights
+from decentralized.api.behaviour import (
+    COMPUTED,
+    RECORD,
+    WEIGHTS,
+    leave_no_trace,
+    measure_behaviour,
+    sketch_weights,
+    widen_share,
+)
 from decentralized.api.sketches import Figure, parse_values
 from decentralized.api.stored_answers import find_first_stage, has_other_answers
 from decentralized.communication.topology import Topology
@@ -25,6 +33,7 @@ from decentralized.training.protocols import check_algorithm
 from decentralized.training.setup.build import build, change_length
 from decentralized.training.setup.memory_check import check_memory
 from decentralized.training.storage.run_folder import find_run_folder
+from decentralized.training.storage.same_run import find_difference, has_other_test_loss, needs_replay
 from decentralized.training.storage.stored_run import read_stored_run
 from decentralized.utils import registry
 from decentralized.utils.args import Config
@@ -161,8 +170,12 @@ def compare_run(config: Config, stage: Path, record: dict[str, Any], measured: d
             measured[key] = measure_figures(build_job(is_nudged=is_nudged), stage, length, is_nudged)
         return measured[key]
 
-    # 1. Compare the beginning of the training.
-    figures = measure(is_nudged=False)
+    # 1. Compare the beginning of the training. If an older run has not recorded its behaviour, a difference may be
+    # this version's. Its replay then decides.
+    is_left_to_replay = RECORD not in record and needs_replay(stage)
+    if is_left_to_replay and find_difference(record.get("identity", {}), build_job(is_nudged=False).identity):
+        return None
+    figures = {} if is_left_to_replay else measure(is_nudged=False)
     for name, figure in figures.items():
         if name not in stored_figures or figure.is_near(stored_figures[name]):
             continue
@@ -182,7 +195,7 @@ def compare_run(config: Config, stage: Path, record: dict[str, Any], measured: d
 def _has_other_predictions(job: Job, stage: Path) -> bool:
     """Return whether the stored weights give another test loss, or other outputs, in today's network."""
     with try_code():
-        has_other_loss = usual_records.has_other_test_loss(job, stage)
+        has_other_loss = has_other_test_loss(job, stage, widen_share(job, COMPUTED))
     return has_other_loss or has_other_answers(stage)
 
 

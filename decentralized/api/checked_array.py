@@ -20,12 +20,10 @@ from decentralized.data.columns.column_file import request_features
 from decentralized.data.columns.row_sources import tabulate_frame
 from decentralized.data.dataset_loader import Dataset
 from decentralized.data.labelling.column_roles import decide_roles, find_name, list_part_candidates
-from decentralized.data.labelling.legacy import find_checked_split
-from decentralized.data.tables.table_files import write_cell
+from decentralized.data.tables.nested_cells import write_cell
 from decentralized.utils.args import Config
 from decentralized.utils.digest import digest_json
 from decentralized.utils.errors import UsageError
-from decentralized.utils.stored.formats import FORMAT, Rules
 from decentralized.visualization.spreadsheet import write_table
 
 
@@ -34,18 +32,17 @@ def is_array(checked: Any) -> bool:
     return not isinstance(checked, str | os.PathLike | None)
 
 
-def take_checked_column(data: Any, settings: dict[str, Any], rules: Rules | None = None) -> dict[str, Any]:
+def take_checked_column(data: Any, settings: dict[str, Any]) -> dict[str, Any]:
     """Return the keywords with the labels in place of the name of a DataFrame's column, which is then no input."""
-    rules = rules or Rules(settings.get("rules") or FORMAT)
     name = settings.get("checked_labels")
-    if rules.has_column_roles and isinstance(data, pd.DataFrame):
+    if isinstance(data, pd.DataFrame):
         name = _name_checked_column(data, name)
     if not isinstance(data, pd.DataFrame) or not isinstance(name, str) or name not in data:
         return settings
     if name == VAL or os.path.isfile(name):
         other = "the validation set" if name == VAL else "a file"
         raise UsageError(f"checked_labels={name!r} could mean a column or {other}: rename the column.")
-    may_be_texts = rules.has_column_roles and settings.get("dataset_name") != "table"
+    may_be_texts = settings.get("dataset_name") != "table"
     if may_be_texts and are_texts(data.drop(columns=name), settings):
         text = settings.get("text_column") or find_text_column(data, name, settings.get("label_column"))
         if text not in data or not has_media(data[text]):
@@ -123,6 +120,5 @@ def list_parts(data: Any, count: int, config: Config) -> list[str]:
     request = request_features(choose_table_options(config))
     names = [*list_part_candidates(map(str, data)), *request.list_stated("split")]
     table = tabulate_frame(data.filter(items=list(dict.fromkeys(names))).astype(object))
-    has_roles = config.rules_in_force.has_column_roles
-    part = decide_roles([table], request).part if has_roles else find_checked_split(table.cells)
+    part = decide_roles([table], request).part
     return [""] * count if part is None else table.cells[part].str.lower().tolist()

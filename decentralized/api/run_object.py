@@ -51,12 +51,14 @@ from decentralized.training.prediction.trained_model import TrainedModel, open_m
 from decentralized.training.runner import summarize_seeds
 from decentralized.training.scoring.audit import audit
 from decentralized.training.scoring.explain import cut_texts, explain, find_queries, list_values
+from decentralized.training.scoring.method_limits import reads_last_model
 from decentralized.training.scoring.query_scores import Queries, name_quantity, score_predictions
 from decentralized.training.scoring.reliability import find_explainer
 from decentralized.training.scoring.stage1 import Stage1, open_finished_run, open_stage1
 from decentralized.training.storage import checkpoint
 from decentralized.training.storage.resolve import find_pruning_folder
 from decentralized.training.storage.run_folder import lock_run_folder
+from decentralized.training.storage.same_run import CannotGoOn
 from decentralized.utils.args import Config
 from decentralized.utils.config.conditions import asks_graph
 from decentralized.utils.config.origins import remember_flags
@@ -70,8 +72,10 @@ from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.origin_names import DEFAULT, UNKNOWN
 from decentralized.utils.stored.run_files import read_json, read_metrics, read_partition, read_result
 from decentralized.utils.stored.run_result import Result
+from decentralized.utils.stored.score_files import read_scores
 from decentralized.utils.stored.stage_folders import is_stage, seeds_of, stages_of
 from decentralized.utils.stored.tensor_files import read_tensors
+from decentralized.utils.stored.upgrade import read_run_config
 from decentralized.workers.engines.row_layout import RowLayout
 
 if TYPE_CHECKING:
@@ -170,7 +174,7 @@ class Run:
     @cached_property
     def record(self) -> dict[str, Any]:
         """Return the run's config.json, with its settings and versions. With several seeds, it is the first seed's."""
-        return read_json(RunFolder(self._stage or self.seeds[0].stage).config_path)
+        return read_run_config(RunFolder(self._stage or self.seeds[0].stage).config_path)
 
     @property
     def config(self) -> dict[str, Any]:
@@ -358,9 +362,17 @@ class Run:
         "forgetting", "random" or your own method. ``flags`` are flags of ``main_pruned.py``.
         """
         method = name_method(method)
-        with self._opened(ask_for_method(method, drop_other_jobs(flags))) as stage1:
-            scores_n = stage1.scores(method)[0].numpy()
-            ids = stage1.job.train_ids.numpy()
+        is_replayed = not reads_last_model(method, flags)
+        try:
+            with self._opened(ask_for_method(method, drop_other_jobs(flags)), is_replayed) as stage1:
+                scores_n = stage1.scores(method)[0].numpy()
+                ids = stage1.job.train_ids.numpy()
+        except CannotGoOn:
+            path = RunFolder(self.folder).locate_scores(method)
+            if flags.keys() - {"quiet"} or not path.is_dir():
+                raise
+            stored = read_scores(path)
+            return pd.Series(stored["scores"], pd.Index(stored["sample_id"], name="sample_id"), name=method)
         if method.removesuffix("_own") in BASELINES:
             method = method.removesuffix("_own")
         return self._name_scores(scores_n[None], ids).iloc[0].rename(method)
@@ -371,7 +383,8 @@ class Run:
         ``inputs`` means the same as for :meth:`explain`. The columns are the index of :meth:`scores`. The table's
         ``attrs`` name the ``method``, and the ``quantity`` that a sample with a positive score has improved.
         """
-        with self._opened(ask_for_explanation(method, drop_other_jobs(flags))) as stage1:
+        is_replayed = not reads_last_model(method, flags)
+        with self._opened(ask_for_explanation(method, drop_other_jobs(flags)), is_replayed) as stage1:
             queries, method = self._find_queries(stage1, inputs), find_explainer(stage1)
             scores_Qn = score_predictions(stage1, method, queries).numpy()
             table = self._name_scores(scores_Qn, stage1.job.train_ids.numpy())
@@ -395,7 +408,8 @@ class Run:
 
         The default ``method`` is "cascade" where that is reliable, and otherwise "kfac". The table's ``attrs`` name it.
         """
-        with self._opened(ask_for_explanation(method, drop_other_jobs(flags))) as stage1:
+        is_replayed = not reads_last_model(method, flags)
+        with self._opened(ask_for_explanation(method, drop_other_jobs(flags)), is_replayed) as stage1:
             record = explain(stage1, self._find_queries(stage1, inputs))
             if not stage1.config.quiet:
                 say(score_sentences.describe_explainer(record))
@@ -419,7 +433,7 @@ class Run:
         and the result is this run.
 
         The default ``selection`` of a classifier is ``"triage"``: it removes these samples first, and keeps a cover of
-        the rest. Other tasks use ``"cover"``. You can also pass ``"influence"``, ``"grow"``, ``"top"``, ``"ccs"`` or
+        the rest. Other tasks use ``"cover"``. You can also pass ``"grow"``, ``"top"``, ``"ccs"`` or
         your own function.
 
         ``model_B`` trains another network on the kept samples. It takes all that ``model`` takes in ``train``.
@@ -466,10 +480,10 @@ class Run:
         return table.assign(ceiling=record["ceiling"]) if "ceiling" in record else table
 
     @contextlib.contextmanager
-    def _opened(self, flags: dict[str, Any]) -> Iterator[Stage1]:
+    def _opened(self, flags: dict[str, Any], is_replayed: bool = True) -> Iterator[Stage1]:
         """Open the run for scoring."""
         with self._configured(flags) as config:
-            yield open_stage1(config)
+            yield open_stage1(config, is_replayed=is_replayed)
 
     @contextlib.contextmanager
     def _configured(self, flags: dict[str, Any]) -> Iterator[PruningConfig]:

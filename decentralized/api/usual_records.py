@@ -4,24 +4,19 @@ and its losses."""
 from __future__ import annotations
 
 import itertools
-import math
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
 import numpy as np
-import torch
 
 from decentralized.api.behaviour import COMPUTED, MADE, TRAINED, copy_job, list_numbers, make_whole_fleet, widen_share
 from decentralized.api.sketches import Figure, digest_exactly, sketch_numbers
 from decentralized.communication.topology import Topology
 from decentralized.training.core.prepared_job import Job
-from decentralized.training.measuring.evaluation_plan import evenly_spread
 from decentralized.training.protocols import load_protocol
-from decentralized.training.storage import checkpoint
 from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.run_files import read_metrics, read_result
-from decentralized.workers.evaluation import evaluate_rows
+from decentralized.utils.stored.run_files import read_metrics
 
 DATA = "the data"
 START, FIRST = "the loss at the start", "the first evaluation"
@@ -65,20 +60,3 @@ def measure_first_losses(job: Job, stage: Path, is_nudged: bool) -> dict[str, Fi
             pass
         figures[FIRST] = make_figure(TRAINED, fleet.consensus_distance().item())
     return figures
-
-
-def has_other_test_loss(job: Job, stage: Path) -> bool:
-    """Return whether the last weights of the first worker of a finished run have another test loss in a job than they
-    had. False where they, or their loss, are not stored."""
-    try:
-        summary = read_result(stage)
-        row_1D = checkpoint.read_round(RunFolder(stage).checkpoints_path, summary["rounds"]).tensors["rows"][:1]
-        ids_m = evenly_spread(torch.arange(len(job.test_samples.targets_n)), summary["worker_test_samples"])
-        then = float(summary["worker_test_loss"][0])
-    except (ValueError, LookupError, TypeError):
-        return False
-    if row_1D.shape[1] != job.engine.layout.num_floats:
-        return True
-    row_1D = job.engine.layout.from_canonical(row_1D).to(job.initial_ND.device)
-    now = evaluate_rows(job.engine, row_1D, job.test_samples, ids_m)["loss"].item()
-    return not math.isclose(now, then, rel_tol=widen_share(job, COMPUTED), abs_tol=TINY_LOSS)

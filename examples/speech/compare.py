@@ -20,7 +20,7 @@ ROOT = Path(__file__).resolve().parents[2]
 sys.path.insert(0, str(ROOT))  # 'python examples/speech/compare.py' finds the rooms
 os.environ.setdefault("OMP_NUM_THREADS", "1")
 
-import main as train_command  # noqa: E402
+from decentralized import main as train_command  # noqa: E402
 from decentralized.pruning.jobs.prune import write_node_view  # noqa: E402
 from decentralized.training.scoring.stage1 import open_stage1  # noqa: E402
 from decentralized.utils.config.parser import parse  # noqa: E402

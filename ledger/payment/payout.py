@@ -19,17 +19,7 @@ from decentralized.ledger.payment.amounts import FRACTION_BITS, MAX_WORKERS, fix
 from decentralized.ledger.payment.contract_trees import hashed
 from decentralized.ledger.payment.defence import Defence, describe_stakes
 from decentralized.ledger.payment.failures import LackOfFunds, NodeFailure, Refused, outlast_failures
-from decentralized.ledger.payment.payout_list import (
-    DAY as DAY,
-    HOUR as HOUR,
-    STAKE,
-    ZERO,
-    Leaf as Leaf,
-    Payout,
-    Periods,
-    Posting as Posting,
-    Run,
-)
+from decentralized.ledger.payment.payout_list import STAKE, ZERO, Payout, Periods, Run
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.progress import say
 

@@ -21,7 +21,6 @@ from decentralized.networks.architectures.hub_wrappers import Processor
 from decentralized.networks.architectures.timm_heads import attach_head, has_unusual_head, list_head_names
 from decentralized.utils.errors import UsageError, unknown_name
 from decentralized.utils.hub import GATED, WEIGHTS, is_gated
-from decentralized.utils.stored.formats import FORMAT, Rules
 
 POSITIONS = re.compile("pos_embed|rel_pos|relative_position|attention_biases")  # in the names of timm's tensors
 Build = Callable[[int, tuple[int, ...]], nn.Module]
@@ -89,8 +88,9 @@ def of_timm(name: str) -> Build:
         shape: tuple[int, ...],
         pretrained: bool = False,
         is_frozen: bool = False,
-        rules: int = FORMAT,
-        has_reset_head: bool = False,  # of older model files: networks/legacy.py
+        ignores_border: bool = False,  # this and the next two are for stored models: networks/model_upgrade.py
+        keeps_timm_head: bool = False,
+        has_reset_head: bool = False,
     ) -> nn.Module:
         if pretrained and not tags:
             raise UsageError(
@@ -117,10 +117,10 @@ def of_timm(name: str) -> Build:
             ) from error
         if not hasattr(model, "reset_classifier"):
             raise UsageError(f"timm:{name} is an encoder without a classifier: choose another network.")
-        processor = read_timm_processor(model.pretrained_cfg, shape, rules) if is_frozen else None
-        if pretrained and Rules(rules).has_published_use:
+        processor = read_timm_processor(model.pretrained_cfg, shape, ignores_border) if is_frozen else None
+        if pretrained:
             model.published = identify_timm_weights(model, processor)
-        if Rules(rules).has_one_linear_head and has_unusual_head(model):
+        if not keeps_timm_head and has_unusual_head(model):
             attach_head(model, num_outputs)
         elif pretrained or has_reset_head:  # timm keeps a published head of as many classes
             model.reset_classifier(num_outputs)

@@ -15,7 +15,6 @@ from torch import Tensor
 from decentralized.networks.architectures.hub_wrappers import ACTIVATIONS, POOLINGS, Processor
 from decentralized.utils.errors import UsageError, show_text
 from decentralized.utils.hub import CONFIG, MODULES, SENTENCE_SETTINGS, read_settings, read_tokenizer
-from decentralized.utils.stored.formats import FORMAT, Rules
 
 BILINEAR = 2  # as Pillow numbers interpolations
 WARPED_FROM = 384  # pixels, from which on the processor of ConvNeXt and ResNet does not crop
@@ -36,10 +35,10 @@ def read_image_size(processor: Any) -> tuple[tuple[int, int], tuple[tuple[float,
     return (height, width), (mean, std)
 
 
-def read_processor(processor: Any, shape: Sequence[int], rules: int = FORMAT) -> Processor:
+def read_processor(processor: Any, shape: Sequence[int]) -> Processor:
     """Return how an image processor of transformers resizes, crops and normalizes images of this shape."""
     if hasattr(processor, "data_config"):
-        return read_timm_processor(processor.data_config, shape, rules)
+        return read_timm_processor(processor.data_config, shape)
     crop_size = _read_crop_size(processor)
     kept_height, kept_width = crop_size or _read_stated_size(processor)
     height, width = _find_resized_size(processor, shape, is_cropped=crop_size is not None)
@@ -142,11 +141,11 @@ def _round_values(values: Tensor) -> list[float]:
     return [float(f"{value:.5g}") for value in values.tolist()]
 
 
-def read_timm_processor(settings: Mapping[str, Any], shape: Sequence[int], rules: int = FORMAT) -> Processor:
+def read_timm_processor(settings: Mapping[str, Any], shape: Sequence[int], ignores_border: bool = False) -> Processor:
     """Return what timm does to images of this shape for evaluation, by a network's ``pretrained_cfg``."""
     kept = settings["input_size"][1:]
     height, width = (int(length / (settings.get("crop_pct") or 0.875)) for length in kept)
-    if settings.get("crop_mode") == "border" and Rules(rules).has_all_published_settings:
+    if settings.get("crop_mode") == "border" and not ignores_border:
         size = scale_to_fit(shape, height, width)
     else:
         is_scaled = height == width and settings.get("crop_mode") != "squash"
@@ -205,7 +204,7 @@ def warn_of_ignored_settings(name: str, config: Any) -> None:
         warnings.warn(f"hf:{name}: embeddings differ from the publisher's, who {' and '.join(reasons)}", stacklevel=2)
 
 
-def read_pooling(name: str, rules: int = FORMAT) -> tuple[list[str], list[dict[str, Any]], list[str]] | None:
+def read_pooling(name: str) -> tuple[list[str], list[dict[str, Any]], list[str]] | None:
     """Read how a sentence encoder turns its tokens into one embedding. Return None for any other network.
 
     Return the names of its poolings, the steps after them, and the folder of each step. Raise UsageError for a module
@@ -222,7 +221,7 @@ def read_pooling(name: str, rules: int = FORMAT) -> tuple[list[str], list[dict[s
         if kind == "Pooling":
             poolings = _read_pooling_names(name, folder)
         elif kind in ("Dense", "Normalize"):
-            steps.append(_read_step(name, kind, folder, rules))
+            steps.append(_read_step(name, kind, folder))
             folders.append(folder)
         elif kind not in ("Transformer", "Dropout"):
             raise UsageError(f"hf:{name} has a module {kind}, which is not supported: choose another network.")
@@ -239,18 +238,15 @@ def _read_pooling_names(name: str, folder: str) -> list[str]:
     return [pooling for pooling in POOLINGS if settings.get(f"pooling_mode_{POOLING_FLAGS.get(pooling, pooling)}")]
 
 
-def _read_step(name: str, kind: str, folder: str, rules: int) -> dict[str, Any]:
+def _read_step(name: str, kind: str, folder: str) -> dict[str, Any]:
     """Describe a Dense or Normalize module as :class:`PooledClassifier` takes it."""
     settings_file = f"{folder}/{CONFIG}"
-    is_checked = Rules(rules).has_all_published_settings
     if kind == "Normalize":
-        if is_checked:
-            check_module(name, kind, read_settings(name, settings_file) or {})
+        check_module(name, kind, read_settings(name, settings_file) or {})
         return {"type": kind}
 
     settings = read_settings(name, settings_file, is_needed=True)
-    if is_checked:
-        check_module(name, kind, settings)
+    check_module(name, kind, settings)
     activation = settings.get("activation_function", "Tanh").rpartition(".")[2]
     if activation not in ACTIVATIONS:
         raise UsageError(f"hf:{name} has a layer {activation}, which is not supported: choose another network.")

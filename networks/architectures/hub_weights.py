@@ -18,7 +18,6 @@ from torch import Tensor
 from decentralized.utils.digest import digest_json, digest_tensors
 from decentralized.utils.errors import UsageError
 from decentralized.utils.hub import CONFIG, ask_hub, find_file, import_library, read_adapter, read_settings
-from decentralized.utils.stored.formats import FORMAT
 
 # Of a configuration: where it was and who wrote it, and what would have transformers fetch or run code.
 LEFT_OUT = re.compile(
@@ -51,7 +50,6 @@ class Source:
     base: the network that has the weights: ``name``, or the one below an adapter
     adapter: its adapter_config.json, if it is one
     loaded, missing: the tensors that were read so far, and the names of those that no file had
-    rules: those that the run follows
     """
 
     name: str
@@ -60,7 +58,6 @@ class Source:
     adapter: dict[str, Any] | None
     loaded: dict[str, Tensor] = field(default_factory=dict)
     missing: set[str] = field(default_factory=set)
-    rules: int = FORMAT
 
     @classmethod
     def open(cls, name: str) -> Source:

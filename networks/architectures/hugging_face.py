@@ -22,37 +22,35 @@ import torch
 from torch import Tensor, nn
 
 from decentralized.networks.architectures.hub_encoders import PooledImageClassifier, is_dual_encoder, needs_own_head
+from decentralized.networks.architectures.hub_library_heads import list_library_builders
 from decentralized.networks.architectures.hub_settings import (
     check_length,
-    check_tokens as check_tokens,
+    check_tokens,
     follow_processor,
     is_sentence_encoder,
     list_tokens,
-    read_image_size as read_image_size,
     read_pooling,
     read_processor,
     read_stated_length,
-    read_text_ends as read_text_ends,
+    read_text_ends,
     warn_of_ignored_settings,
 )
 from decentralized.networks.architectures.hub_weights import Source, clean_config
 from decentralized.networks.architectures.hub_wrappers import (
     DecoderClassifier,
     EndingLanguageModel,
-    ImageClassifier as ImageClassifier,
-    LanguageModel as LanguageModel,
+    ImageClassifier,
+    LanguageModel,
     PooledClassifier,
     ProcessedImageClassifier,
     StochasticDepth,
-    TextClassifier as TextClassifier,
-    freeze_unused as freeze_unused,
+    TextClassifier,
+    freeze_unused,
     make_head,
 )
-from decentralized.networks.architectures.legacy import list_former_builders
 from decentralized.networks.architectures.states import load_state
 from decentralized.utils.errors import UsageError, in_short
 from decentralized.utils.hub import MODULES, ask_hub, import_library, read_settings
-from decentralized.utils.stored.formats import FORMAT, Rules
 
 DECODERS = ("LMHeadModel", "ForCausalLM")  # how the names of language models end
 # In training, DINOv3 moves its positions at random. No replay could repeat that.
@@ -78,15 +76,16 @@ def load_network(name: str) -> Callable[..., nn.Module]:
     name, config = source.name, source.config
 
     def build(
-        num_outputs: int, shape: tuple[int, ...], vocabulary: int = 0, pretrained: bool = False, rules: int = FORMAT
+        num_outputs: int, shape: tuple[int, ...], vocabulary: int = 0, pretrained: bool = False, library_head: str = ""
     ) -> nn.Module:
-        kind = find_kind(source, rules)
+        kind = library_head or find_kind(source)
         sizes = (num_outputs, shape) if kind == "images" else (num_outputs, shape, vocabulary)
         if kind != "images" and not vocabulary:
             raise UsageError(f"hf:{name} needs the number of tokens: give sizes={{'vocabulary': N}}.")
-        if not Rules(rules).has_published_use:
-            return list_former_builders(importlib.import_module("transformers"), name, config)[kind](*sizes, pretrained)
-        own = dataclasses.replace(source, loaded={}, missing=set(), rules=rules)
+        if library_head:
+            builders = list_library_builders(importlib.import_module("transformers"), name, config)
+            return builders[kind](*sizes, pretrained)
+        own = dataclasses.replace(source, loaded={}, missing=set())
         model = BUILDERS[kind](own, *sizes, pretrained)
         if pretrained:
             settings = {key: value for key, value in list_settings(model).items() if key != "vocabulary"}
@@ -95,20 +94,19 @@ def load_network(name: str) -> Callable[..., nn.Module]:
         warn_of_random_layers(model, own)
         return model
 
-    todays_kind = find_kind(source, FORMAT)
-    if todays_kind != "images":
+    own_kind = find_kind(source)
+    if own_kind != "images":
         build.takes = "texts"  # type: ignore[attr-defined]
-    if todays_kind == "language":
+    if own_kind == "language":
         build.learns = "language"  # type: ignore[attr-defined]
     is_of_timm = config.model_type == "timm_wrapper"
     build.family = config.architecture if is_of_timm else config.model_type  # type: ignore[attr-defined]
-    build.find_kind = partial(find_kind, source)  # type: ignore[attr-defined]
     build.digest_encoder = partial(digest_encoder, source)  # type: ignore[attr-defined]
     build.find_text_length = partial(find_text_length, source)  # type: ignore[attr-defined]
     return build
 
 
-def find_kind(source: Source, rules: int) -> str:
+def find_kind(source: Source) -> str:
     """Return what a network is for: 'images', 'texts' with labels, or 'language'."""
     config = source.config
     if hasattr(config, "image_size") or hasattr(config, "num_channels") or config.model_type == "timm_wrapper":
@@ -117,7 +115,7 @@ def find_kind(source: Source, rules: int) -> str:
         return "images"
     if not source.architecture.endswith(DECODERS):
         return "texts"
-    if Rules(rules).has_decoders_as_encoders and find_sentence_encoder(source):
+    if find_sentence_encoder(source):
         return "texts"
     return "language"
 
@@ -149,7 +147,7 @@ def warn_of_other_embeddings(source: Source, token_count: int) -> None:
     if owner is None:
         return
     ask_hub(owner, partial(warn_of_ignored_settings, owner, source.config))
-    length = find_text_length(source) if Rules(source.rules).has_stated_length else None
+    length = find_text_length(source)
     if length is not None and token_count > length:
         warnings.warn(
             f"hf:{source.name} is made for {length:,} tokens of a text, but gets up to {token_count:,}, so embeddings "
@@ -171,7 +169,7 @@ def build_image_classifier(source: Source, num_outputs: int, shape: tuple[int, .
     processor = ask_hub(owner, lambda: reader.AutoImageProcessor.from_pretrained(owner, trust_remote_code=False))
     wrapper = choose_image_wrapper(source)
     network = create_image_network(source, wrapper, is_pretrained)
-    steps = ask_hub(owner, partial(read_processor, processor, shape, source.rules))
+    steps = ask_hub(owner, partial(read_processor, processor, shape))
     settings = dataclasses.asdict(ask_hub(owner, partial(follow_processor, owner, processor, steps, shape)))
     if wrapper is ProcessedImageClassifier:
         return fit_head(ProcessedImageClassifier(network, **settings), source, num_outputs)
@@ -223,7 +221,7 @@ def build_text_classifier(
         return fit_head(wrapper(network, vocabulary, before, after), source, num_outputs)
     warn_of_other_embeddings(source, shape[0])
     owner = source.find_owner(MODULES)
-    pooling, steps, folders = ask_hub(owner, partial(read_pooling, owner, source.rules)) or (["mean"], [], [])
+    pooling, steps, folders = ask_hub(owner, partial(read_pooling, owner)) or (["mean"], [], [])
     model: Any = PooledClassifier(network, vocabulary, before, after, pooling, steps, num_outputs)
     for step, folder, layer in zip(steps, folders, model.layers, strict=True):
         if is_pretrained and step["type"] == "Dense":

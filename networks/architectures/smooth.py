@@ -23,7 +23,6 @@ from torch.nn.modules.batchnorm import _BatchNorm
 from torch.nn.modules.conv import _ConvNd
 
 from decentralized.utils.errors import UsageError
-from decentralized.utils.stored.formats import FORMAT, Rules
 
 SCALE = 0.2  # of the inputs of the last layer, after global average pooling
 MAP_SIDE = 4  # the most rows and columns of a feature map that the last layer reads
@@ -171,13 +170,15 @@ def enlarge_weights(model: nn.Module, inputs: Tensor) -> None:
         hook.remove()
 
 
-def smooth_layers(model: nn.Module, rules: int = FORMAT) -> None:
+def smooth_layers(model: nn.Module, is_partial: bool = False) -> None:
     """Replace ReLU, and activations with corners like it, by GELU, and max-pooling by average pooling, in place. Raises
-    UsageError where the network has no such layers, unless it has GELU and BatchNorm (:func:`enlarge_weights`)."""
-    is_older = not Rules(rules).has_all_rough_layers
+    UsageError where the network has no such layers, unless it has GELU and BatchNorm (:func:`enlarge_weights`).
+
+    ``is_partial``: keep Hardsigmoid, all pooling but MaxPool2d, and further uses of a layer, as some stored models do.
+    """
     kinds: tuple[type[nn.Module], ...]
-    kinds = (*ROUGH, nn.MaxPool2d) if is_older else (*ROUGH, nn.Hardsigmoid, *POOLINGS, *ADAPTIVE_POOLINGS)
-    layers = model.named_modules(remove_duplicate=is_older)
+    kinds = (*ROUGH, nn.MaxPool2d) if is_partial else (*ROUGH, nn.Hardsigmoid, *POOLINGS, *ADAPTIVE_POOLINGS)
+    layers = model.named_modules(remove_duplicate=is_partial)
     found = [(name, layer) for name, layer in layers if isinstance(layer, kinds)]
     has_gelu = any(isinstance(layer, nn.GELU) for layer in model.modules())
     if not found and not (has_gelu and has_batch_norm(model)):
@@ -187,7 +188,7 @@ def smooth_layers(model: nn.Module, rules: int = FORMAT) -> None:
         )
     for name, layer in found:
         is_dilated = bool((torch.as_tensor(getattr(layer, "dilation", 1)) != 1).any())
-        if not is_older and (is_dilated or getattr(layer, "return_indices", False)):
+        if not is_partial and (is_dilated or getattr(layer, "return_indices", False)):
             raise UsageError(
                 f"--smooth_layers: layer '{name}' has dilation or return_indices, which average pooling lacks: change "
                 "the layer, or remove the flag"

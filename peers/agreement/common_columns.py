@@ -26,7 +26,6 @@ from decentralized.data.core.arrays import Arrays
 from decentralized.data.core.file_search import listed
 from decentralized.data.readers.feature_table import say_leaks, say_left_out
 from decentralized.data.tables.table_files import plain_name
-from decentralized.former_names import forward_names
 from decentralized.peers.agreement.joint_counts import Counting, count_jointly
 from decentralized.peers.agreement.own_samples import OwnSamples, OwnTable
 from decentralized.peers.agreement.slips import compare_medians, compare_words
@@ -113,7 +112,7 @@ def fit_features(
             fitted = yield from fit_categories(column, parts, categories)
         else:
             fitted, first_histogram = yield from fit_scales(column, parts)
-        if pool.rules.has_no_owner_names and fitted.kind in FEATURES:
+        if fitted.kind in FEATURES:
             is_stated = plain_name(column.name) in tables[0].stated
             [varying_owners] = yield [[int(is_stated or not is_constant(part))] for part in parts]
             if not varying_owners:
@@ -158,14 +157,14 @@ def agree_on_kind(headings: Mapping[int, Heading], pool: Pool) -> Column:
     marks, orders = ({getattr(one, key) for one in filled.values()} - {""} for key in ("mark", "order"))
     mark, order = (found.pop() if len(found) == 1 else "" for found in (marks, orders))  # else new rows must show it
     absent = first.absent
-    if kind == "number" and pool.rules.has_missing_codes:  # a code that one owner has found holds for all
+    if kind == "number":  # a code that one owner has found holds for all
         absent = sorted({word for one in filled.values() for word in one.absent or ()}) or absent
     return Column(first.name, kind, mark, unit, order, None if absent is None else tuple(absent))
 
 
 def settle_codes(column: Column, tables: Sequence[OwnTable], pool: Pool) -> Counting[Column]:
     """Return a column without the codes that lie among some owner's values, as a weight of 99 does among adults."""
-    if column.kind != "number" or not column.absent or not pool.rules.has_missing_codes:
+    if column.kind != "number" or not column.absent:
         return column
     disputes = []
     for table in tables:
@@ -300,6 +299,3 @@ def say_rare(values: Values, features: Sequence[Column], has_persons: bool) -> l
 def describe_often(has_persons: bool) -> str:
     """Return how often an owner must have a category to name it."""
     return f"in at least {OFTEN} groups" if has_persons else f"at least {OFTEN} times"
-
-
-forward_names(__name__)

@@ -25,7 +25,7 @@ MOST_COUNTS = LARGEST_RELAYED // COUNTS.width - 1  # of a message, beside its ch
 
 def count_jointly(countings: Iterable[Counting[T]], pool: Pool) -> list[T]:
     """Carry out the countings, and return their results in order."""
-    at_once = MOST_AT_ONCE if pool.rules.has_joint_counts else 1
+    at_once = MOST_AT_ONCE
     results: dict[int, T] = {}
     waiting: dict[int, tuple[Counting[T], Sequence[Any]]] = {}
 

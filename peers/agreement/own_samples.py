@@ -24,14 +24,13 @@ from decentralized.data.columns.row_parts import LabelledRows, label_rows
 from decentralized.data.columns.row_sources import prepare_sources, read_sources
 from decentralized.data.core.arrays import Arrays, ReadOptions
 from decentralized.data.core.file_search import listed
-from decentralized.data.core.holdout import TooFewSamples, validation_split
+from decentralized.data.core.holdout import TooFewSamples
 from decentralized.data.corrections.corrected_data import remove_left_out
 from decentralized.data.corrections.matching import Corrections
 from decentralized.data.fingerprint import take_fingerprint
 from decentralized.data.labelling.label_targets import encode_findings
 from decentralized.data.readers.feature_table import choose_columns, describe_tables
 from decentralized.data.tables.table_files import Table, plain_name
-from decentralized.former_names import forward_names
 from decentralized.peers.agreement.own_corrections import correct_own_labels
 from decentralized.peers.agreement.own_parts import OldParts, divide_samples, draw_validation_set
 from decentralized.training.core.data_split import load_data
@@ -42,7 +41,6 @@ from decentralized.utils.digest import digest_json, digest_tensors
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.notes import NoteKind, get_kind
 from decentralized.utils.random import derive_seed
-from decentralized.utils.stored.formats import record_rules
 
 KINDS = {"imagefolder": "images", "table": "a table", "text": "texts"}
 
@@ -136,7 +134,7 @@ def read_own_data(config: Config, column_kinds: Mapping[str, str] | None = None)
             f"{config.dataset_path} is read as {config.dataset_name}, but teams train on folders of images, tables and "
             "texts: give one of these, or name its kind with --dataset_name in the team file."
         )
-    if config.dataset_name == "text" and models_language(config.model, config.rules_in_force):
+    if config.dataset_name == "text" and models_language(config.model):
         raise UsageError("teams train on texts with labels, but --model is a language model: choose a classifier.")
     table = None
     if config.dataset_name == "table":
@@ -163,9 +161,6 @@ def hold_out_samples(data: OwnData, old_parts: OldParts | None) -> OwnSamples:
     """Return the data with their final test and validation sets."""
     config = data.config
     seed = derive_seed(config.seed, "split")
-    if not config.rules_in_force.has_small_owners:
-        train_ids, val_ids = validation_split(data.arrays, config.val_fraction, seed)
-        return OwnSamples(**vars(data), train_ids=train_ids, val_ids=val_ids, read_digest=data.digest)
 
     table = data.table
     if table is None:
@@ -242,7 +237,7 @@ def read_own_table(config: Config, column_kinds: Mapping[str, str] | None = None
 def _read_rows(path: Path, options: ReadOptions, column_kinds: Mapping[str, str] | None) -> tuple[Arrays, OwnTable]:
     """Return the samples of a table without their features, and its cells."""
     request = request_features(options)
-    sources, notes = read_sources(path, request.label_names, options.rules)
+    sources, notes = read_sources(path, request.label_names)
     sources, roles, of_files = prepare_sources(sources, request)
     tables = [source.table for source in sources]
     options = replace(options, ignore_columns=roles.ignored)  # the team may ignore columns that this owner lacks
@@ -252,8 +247,8 @@ def _read_rows(path: Path, options: ReadOptions, column_kinds: Mapping[str, str]
     for name, kind in (column_kinds or {}).items():
         choices[name] = replace(choices[name], kind=kind)
     columns, of_guesses = describe_tables(tables, options, choices, {})
-    rows = label_rows(sources, columns, roles.group, str(path), options.rules)
-    if rows.task.kind == "multilabel" and options.rules.has_small_owners:
+    rows = label_rows(sources, columns, roles.group, str(path))
+    if rows.task.kind == "multilabel":
         rows = keep_all_findings(rows)
 
     row_n = np.flatnonzero(rows.part_R != "test")
@@ -270,12 +265,11 @@ def _read_rows(path: Path, options: ReadOptions, column_kinds: Mapping[str, str]
         sources=tuple(rows.source_R[row_n]),
         test_sources=tuple(rows.source_R[row_m]),
         val_n=is_val_n if is_val_n.any() else None,
-        reading=record_rules(options.rules),
         digest_n=rows.get_training_digests(),
         group_n=None if rows.group_R is None else torch.from_numpy(rows.group_R[row_n]),
         test_group_m=None if rows.group_R is None else torch.from_numpy(rows.group_R[row_m]),
     )
-    has_persons = rows.group_R is not None and options.rules.has_categories_of_groups
+    has_persons = rows.group_R is not None
     table = OwnTable(tables, columns, rows, row_n, row_m, fitted_rows=row_n, has_persons=has_persons, stated=stated)
     return arrays, table
 
@@ -305,6 +299,3 @@ def digest_tables(tables: Sequence[Table]) -> str:
         digest.update(repr(list(table.cells)).encode())
         digest.update(pd.util.hash_pandas_object(table.cells, index=False).to_numpy().astype("<u8").tobytes())
     return digest.hexdigest()
-
-
-forward_names(__name__)

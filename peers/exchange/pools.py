@@ -19,12 +19,11 @@ from typing import Any, TypeVar
 import numpy as np
 
 from decentralized.peers.exchange.journal import NEW_RUN
-from decentralized.peers.exchange.masks import COUNTS, FINE_STATISTICS, STATISTICS, FixedPoint
+from decentralized.peers.exchange.masks import COUNTS, FINE_STATISTICS, FixedPoint
 from decentralized.peers.exchange.post import Post
 from decentralized.utils.errors import UsageError, show_text
 from decentralized.utils.files import parse_json
 from decentralized.utils.stored.checked_json import Record
-from decentralized.utils.stored.formats import FORMAT, Rules
 
 R = TypeVar("R")
 LARGEST_RECORD = 1 << 23  # bytes
@@ -46,13 +45,12 @@ class Pool(ABC):
     names: tuple[str, ...]
     here: tuple[int, ...]
     present: tuple[int, ...]
-    rules: Rules
     run = ""
 
     @property
     def statistics(self) -> FixedPoint:
         """Return the words for sums whose size is not known in advance."""
-        return FINE_STATISTICS if self.rules.has_fine_sums else STATISTICS
+        return FINE_STATISTICS
 
     @abstractmethod
     def enter(self, phase: int, step: int = 0) -> None:
@@ -94,8 +92,7 @@ class Pool(ABC):
 class LocalPool(Pool):
     """Pool what owners have that are all in this process."""
 
-    def __init__(self, names: Sequence[str], rules: int = FORMAT):
-        self.rules = Rules(rules)
+    def __init__(self, names: Sequence[str]):
         self.names = tuple(names)
         self.here = self.present = tuple(range(len(names)))
 
@@ -120,10 +117,9 @@ class LinkedPool(Pool):
     """Pool what one owner has with the others, over its post. ``derive_secret(k, run)``: what it has in common with
     owner k alone."""
 
-    def __init__(self, post: Post, derive_secret: Callable[[int, str], bytes], rules: int = FORMAT):
+    def __init__(self, post: Post, derive_secret: Callable[[int, str], bytes]):
         self.post = post
         self.derive_secret = derive_secret
-        self.rules = Rules(rules)
         self.names = post.names
         self.here = (post.me,)
         self.present = tuple(sorted([post.me, *post.others]))
@@ -221,8 +217,7 @@ class LinkedPool(Pool):
 
         The post calls ``compose`` and then ``combine``, and keeps the compressed sum in its journal."""
         post = self.post
-        has_check_word = self.rules.has_checked_teams
-        message_bytes = form.width * (X + 1 if has_check_word else X)
+        message_bytes = form.width * (X + 1)
         masked_rows: dict[int, bytes] = {}
 
         def compose() -> dict[int, bytes]:
@@ -237,7 +232,7 @@ class LinkedPool(Pool):
                 if len(data) != message_bytes:
                     raise post.refuse_message(k, f"has {len(data):,} bytes instead of {message_bytes:,}")
                 total_X = total_X + form.unpack(data)
-            if has_check_word and not form.is_intact(total_X, len(self.present)):
+            if not form.is_intact(total_X, len(self.present)):
                 raise UsageError(
                     "the masks of a sum do not cancel, so an owner's folder or key is damaged, or belongs to another "
                     "run: start a new run with a new team file."
@@ -253,20 +248,18 @@ class LinkedPool(Pool):
     ) -> np.ndarray:
         """Return this owner's words for the present sum, a row for each row of values. They are stored before they are
         sent, and the stored words count after a restart."""
-        has_check_word = self.rules.has_checked_teams
 
         def encode_values() -> bytes:
             rows = [form.encode(values_X, len(self.names)) for values_X in compute_values()]
-            if has_check_word:
-                rows = [form.append_check_word(words_X) for words_X in rows]
+            rows = [form.append_check_word(words_X) for words_X in rows]
             return b"".join(map(form.pack, rows))
 
         data = self.post.journal.fix_contribution(self.post.place, encode_values)
         R, X = shape
-        words_a_row = X + 1 if has_check_word else X
+        words_a_row = X + 1
         if len(data) == R * words_a_row * form.width:
             words_RX = form.unpack(data).reshape(R, words_a_row)
-            if not has_check_word or all(form.is_intact(words_X, owners=1) for words_X in words_RX):
+            if all(form.is_intact(words_X, owners=1) for words_X in words_RX):
                 return words_RX
         raise UsageError(f"your stored part of a masked sum in {self.post.journal.folder} is damaged: {NEW_RUN}.")
 

@@ -70,7 +70,7 @@ def check_own_labels(trainer: Trainer, model_1D: Tensor, pool: Pool) -> None:
     job = trainer.job
     assert isinstance(job, TeamJob)
     others = None
-    if job.dataset.task.one_class and job.execution.rules.has_small_owners:
+    if job.dataset.task.one_class:
         others = count_recognized_elsewhere(job, model_1D, pool)
     other_sums_S = None if trainer.protocol.has_steps else add_sums(job, pool) - sum_shard(job, job.train_ids)
     write_label_check(prepare_own_check(trainer, model_1D, pool, others, other_sums_S), has_review=True)
@@ -105,7 +105,7 @@ def write_label_check(run: CheckedRun, has_review: bool) -> None:
     for line in list_caveats(check):
         say(line)
     write_results(check, tabulate_for_review(check), run.job.config.plots, has_review)
-    if has_review and run.job.dataset.task.one_class and run.job.execution.rules.has_one_label_check:
+    if has_review and run.job.dataset.task.one_class:
         write_user_files(check)
 
 

@@ -89,17 +89,15 @@ def compare_settings(config: Config, pool: Pool) -> None:
 
     own_defaults = {}
     defaults = {k: Defaults({}) for k in settings}
-    if pool.rules.has_checked_teams:
-        own_defaults = list_shared_flags(Config().changing_results())
-        defaults = pool.share([Defaults(own_defaults)] * len(pool.here))
+    own_defaults = list_shared_flags(Config().changing_results())
+    defaults = pool.share([Defaults(own_defaults)] * len(pool.here))
     values = {k: defaults[k].flags | settings[k].flags for k in settings}
     changed_names = {name for record in settings.values() for name in record.flags}
     common_names = set.intersection(*(set(record.flags) for record in defaults.values()))
     for name in sorted(changed_names | common_names):
         owner_values = {k: values[k].get(name, "the default") for k in settings}
         pool.require_equal(owner_values, f"--{show_text(name)}", SAME_VERSION)
-    if pool.rules.has_checked_teams:
-        check_flags_are_kept(values[pool.here[0]], own_defaults | flags)
+    check_flags_are_kept(values[pool.here[0]], own_defaults | flags)
 
 
 def check_flags_are_kept(agreed_flags: Mapping[str, str], present_flags: Mapping[str, str]) -> None:

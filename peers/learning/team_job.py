@@ -22,7 +22,6 @@ from decentralized.peers.agreement.common_samples import Agreement, Outline, agr
 from decentralized.peers.agreement.larger_owners import follow_larger_owners
 from decentralized.peers.agreement.own_samples import OwnSamples
 from decentralized.peers.exchange.pools import Pool
-from decentralized.peers.learning import legacy
 from decentralized.peers.learning.team_checks import compare_networks, compare_settings
 from decentralized.training.core.data_split import DataSplit
 from decentralized.training.core.frozen_features import CONSTANT
@@ -67,8 +66,7 @@ class TeamJob(Job):
 def build_team_job(config: Config, own: Sequence[OwnSamples], pool: Pool, classes: Sequence[str] | None) -> TeamJob:
     """Agree with the other owners, and return the job. Raise Disagreement where that fails."""
     compare_settings(config, pool)
-    if config.rules_in_force.has_small_owners:
-        own = follow_larger_owners(own, pool, classes)
+    own = follow_larger_owners(own, pool, classes)
     agreement = agree_on_samples(own, pool, classes)
     rows = sum(one.train for one in agreement.outlines.values())
     if isinstance(config.model, ProvisionalName):
@@ -78,14 +76,11 @@ def build_team_job(config: Config, own: Sequence[OwnSamples], pool: Pool, classe
         config = dataclasses.replace(config, epochs=choose_table_epochs(rows, len(pool.names), config.batch_size))
     shares = locate_shares(own, pool)
     split = split_samples(config, agreement, shares, pool)
-    job = build_on_split(config, split, may_pad_rows=not pool.rules.has_portable_rows)
+    job = build_on_split(config, split, may_pad_rows=False)
     job.train_ids = torch.cat([share.train_ids for share in shares])
     job.objective = "error" if job.dataset.task.one_class else "loss"
     check_algorithm(job)
-    if pool.rules.has_checked_teams:
-        compare_networks(job, pool)
-    else:
-        legacy.compare_digests(job, pool)
+    compare_networks(job, pool)
     fields = {one.name: getattr(job, one.name) for one in dataclasses.fields(job)}
     return TeamJob(**fields, shares=shares, outlines=agreement.outlines, own=own)
 
@@ -104,7 +99,7 @@ def locate_shares(own: Sequence[OwnSamples], pool: Pool) -> list[Share]:
 def split_samples(config: Config, agreement: Agreement, shares: Sequence[Share], pool: Pool) -> DataSplit:
     """Return the samples of the owners here as one data set, with a shard for every owner."""
     parts, task = agreement.parts, agreement.parts[0].task
-    group_n = parts[0].group_n if len(parts) == 1 and pool.rules.has_groups_at_owners else None
+    group_n = parts[0].group_n if len(parts) == 1 else None
     arrays = dataclasses.replace(parts[0], owners=None, test_owners=(), val_n=None, group_n=group_n)
     if len(parts) > 1:
         tensors = ("inputs_n", "targets_n", "test_inputs_m", "test_targets_m")
@@ -156,7 +151,6 @@ def make_baseline_job(job: TeamJob) -> Job:
         max_rounds=None,
         quiet=True,
         log=(),
-        tensorboard=False,
     )
     config = drop_unused_options(config)
     fields = {field.name: getattr(job, field.name) for field in dataclasses.fields(Job)}

@@ -89,8 +89,6 @@ def average_values(job: TeamJob, own_values: list[float], pool: Pool) -> float:
 
 def compare_model_files(digest: str, pool: Pool) -> list[str] | None:
     """Return the owners whose model file has another digest than this owner's; None in a team that does not compare."""
-    if not pool.rules.has_checked_teams:
-        return None
     files = pool.share([ModelFile(digest)])
     return [pool.names[k] for k, file in files.items() if file.digest != digest and k not in pool.here]
 

@@ -23,7 +23,6 @@ from torch import Tensor
 
 from decentralized.attribution.cascade import count_ticks, differentiate_run, warn_of_chaos
 from decentralized.attribution.trajectory import Step, StepAdjoint, Trajectory
-from decentralized.former_names import accept_keyword
 from decentralized.peers.exchange.masked_rounds import MaskedFleet, MaskedPeerFleet
 from decentralized.peers.exchange.masks import TENSORS
 from decentralized.peers.exchange.peer_fleet import PeerFleet
@@ -113,7 +112,6 @@ class OwnTrajectory:
         return StepAdjoint(back_1D, products_NB[:1], ids_NB[self.me][None])  # by row, and by worker
 
 
-@accept_keyword(judges="val_owners")
 def score_own_samples(
     job: TeamJob,
     fleet: Fleet,
@@ -147,7 +145,6 @@ def score_own_samples(
     return scores_n
 
 
-@accept_keyword(judges="val_owners")
 def differentiate_objective(
     job: TeamJob, fleet: Fleet, pool: Pool, val_owners: Collection[int] = ()
 ) -> tuple[float, Tensor, int]:
@@ -165,7 +162,7 @@ def differentiate_objective(
         values.append(np.array([count * value_N[present].double().sum().item()]))
         gradients.append(count * gradient_ND.double().cpu().numpy())
     terms = len(present) * sum(job.outlines[k].val for k in val_owners)
-    scale = choose_scale(gradients, pool) if pool.rules.has_fine_sums else 1.0
+    scale = choose_scale(gradients, pool)
     total_HD = pool.add_for_each([scale * gradient for gradient in gradients], TENSORS) / scale
     norm_exponent = WHOLE_BITS - math.frexp(scale * terms)[1]
     return float(pool.add(values)[0]) / terms, torch.from_numpy(total_HD / terms).to(rows_ND), norm_exponent

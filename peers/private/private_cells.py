@@ -24,7 +24,6 @@ from decentralized.data.tables.table_files import shortened
 from decentralized.peers.agreement.slips import make_slip
 from decentralized.peers.private.codebook import Codebook, CodedColumn, parse_number
 from decentralized.peers.private.private_rows import Cell, Row, Tally
-from decentralized.utils.stored.formats import FORMAT, record_rules
 
 PLAIN_NUMBER = re.compile(r"-?[0-9]{1,15}(\.[0-9]{1,20})?")
 THREE_ZEROS = re.compile(r"(-?[0-9]+)[.,]000")
@@ -43,11 +42,11 @@ def describe_column(column: CodedColumn) -> Column:
     return Column(column.name, "number", *notation, absent=missing_words, has_gaps=True, scales=(scale,), is_cut=True)
 
 
-def record_reading(codebook: Codebook, rules: int = FORMAT) -> dict[str, Any]:
-    """Return what a model keeps so that it reads new rows by the codebook. ``rules``: the team's format."""
+def record_reading(codebook: Codebook) -> dict[str, Any]:
+    """Return what a model keeps so that it reads new rows by the codebook."""
     columns = [describe_column(column).record() for column in codebook.columns]
     reading = {"kind": "table", "columns": columns, "label": codebook.label, "is_described": True, "is_robust": True}
-    return reading | record_rules(rules)
+    return reading
 
 
 def encode_rows(rows: Sequence[Row], codebook: Codebook, tally: Tally) -> np.ndarray:

@@ -70,7 +70,6 @@ class PrivatePool(Pool):
         self.names = pool.names
         self.here = pool.here
         self.present = pool.present
-        self.rules = pool.rules
         self.mu = find_mu(epsilon)
         self.share_left = 1.0  # of the square of mu, for the sums over training persons
         self.sums = 0

@@ -22,11 +22,12 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from decentralized.data.core.file_search import SYSTEM_FILES, displayable, listed, visible
+from decentralized.data.tables.arrow_files import class_names
 from decentralized.data.tables.earlier_runs import leave_out_runs
-from decentralized.data.tables.table_files import LINES, class_names, long_cells, plain_name, write_cell
+from decentralized.data.tables.nested_cells import write_cell
+from decentralized.data.tables.table_files import LINES, long_cells, plain_name
 from decentralized.utils.errors import UsageError, check_installed, in_short
 from decentralized.utils.files import read_bytes
-from decentralized.utils.stored.formats import FORMAT, Rules
 
 Cell = str | float  # a float is a fraction that the file stores as a number, so that its decimal mark is not in doubt
 Wanted = Sequence[Sequence[str]]  # for each column that is read, the names that it may have, the preferred one first
@@ -62,8 +63,7 @@ class Tally:
     """Count what was left out, cut or read as missing, and keep the first example of each cause. ``rules``: the
     format of the team, by which these data are read."""
 
-    def __init__(self, rules: int = FORMAT) -> None:
-        self.rules = Rules(rules)
+    def __init__(self) -> None:
         self.counts: Counter[str] = Counter()
         self.examples: dict[str, str] = {}
         self.remarks: list[str] = []
@@ -123,8 +123,6 @@ def list_files(folder: Path, tally: Tally) -> list[str]:
                 tally.count("links to folders left out because they may repeat files", displayable(inside + name))
             else:
                 waiting.append((f"{inside}{name}/", True))
-    if not tally.rules.has_separate_rows:
-        return sorted(files)
     files_by_path = {str(folder / file): file for file in sorted(files)}
     paths, notes = leave_out_runs(folder, list(files_by_path))
     tally.remarks += notes
@@ -335,7 +333,7 @@ class _TableReader:
     def read_separated(self, data: bytes) -> Iterator[Row]:
         """Yield the rows of a CSV file."""
         data = convert_to_utf8(data)
-        first_record = take_record(data, 0, SEPARATORS, b"\r\n") if self.tally.rules.has_separate_rows else b""
+        first_record = take_record(data, 0, SEPARATORS, b"\r\n")
         line_end = find_line_end(data[len(first_record) :])
         names, places, separator, end_of_header = self.find_header(data, line_end)
         lines = dropwhile(lambda line: line.start < end_of_header, split_lines(data, line_end))
@@ -375,7 +373,7 @@ class _TableReader:
         for line in lines:
             if line.start < end_of_record:
                 continue
-            if self.tally.rules.has_separate_rows and b'"' in line.content and has_inner_rows(line):
+            if b'"' in line.content and has_inner_rows(line):
                 raise BrokenTable(
                     f"{self.name_line(line.number)}: a quotation mark opens a cell whose lines could also be other "
                     "persons' rows: remove the mark if it is stray, or save the table as JSON Lines or Parquet"
@@ -392,8 +390,7 @@ class _TableReader:
         for line in islice(split_lines(data, line_end), HEADER_LINES):
             for separator in SEPARATORS:
                 header = line.content
-                if self.tally.rules.has_separate_rows:
-                    header = take_record(data, line.start, separator, line_end)
+                header = take_record(data, line.start, separator, line_end)
                 try:
                     names = split_cells(decode_line(header), separator)
                 except BadLine:

@@ -31,14 +31,12 @@ from torch import Tensor
 from decentralized.data.core.arrays import ReadOptions
 from decentralized.data.core.file_search import displayable
 from decentralized.data.labelling.column_roles import TEXT_COLUMNS, RoleRequest, TableKind
-from decentralized.data.labelling.legacy import OF_PRIVATE_TEAMS
 from decentralized.data.labelling.manifest_table import MANIFEST
 from decentralized.data.labelling.sample_list import PARTS
 from decentralized.data.readers.image_files import Reading, check_memory, fitted, picture_suffixes, read_picture
 from decentralized.data.readers.tokens import LEARNED, Tokenizer, rules_of
 from decentralized.data.tables.notation import UNKNOWN
 from decentralized.data.tables.table_files import shortened, text_of
-from decentralized.former_names import forward_names
 from decentralized.networks.input_size import read_input_size
 from decentralized.peers.private import private_rows
 from decentralized.peers.private.codebook import Codebook, count_features
@@ -48,7 +46,6 @@ from decentralized.utils.args import Config
 from decentralized.utils.errors import UsageError
 from decentralized.utils.hub import CONFIG, read_settings
 from decentralized.utils.process.machine import cores
-from decentralized.utils.stored.formats import record_rules
 
 TEST_SHARE = 0.2
 NO_PERSON = {*UNKNOWN, "none", "unknown", "-"}  # placeholders, which would merge different persons
@@ -109,7 +106,7 @@ def describe_form(config: Config, codebook: Codebook | None) -> SampleForm:
         raise UsageError(f"private training reads tables, texts and images, not {config.dataset_name}")
     if codebook is None:
         raise UsageError("private training on a table needs a codebook: draft one with python -m peers codebook")
-    return SampleForm((1, count_features(codebook)), record_reading(codebook, config.rules_in_force), 0)
+    return SampleForm((1, count_features(codebook)), record_reading(codebook), 0)
 
 
 def _describe_images(config: Config) -> SampleForm:
@@ -126,7 +123,7 @@ def _describe_texts(config: Config) -> SampleForm:
     if config.tokenizer == LEARNED:
         raise UsageError("--tokenizer bpe would be learned from private texts: use bytes or hf:NAME")
     tokenizer = Tokenizer(rules_of(config.tokenizer))
-    reading = {"kind": "text", "tokenizer": tokenizer.rules, **record_rules(config.rules_in_force)}
+    reading = {"kind": "text", "tokenizer": tokenizer.rules}
     if config.text_column:
         reading["text_column"] = config.text_column
     token_count = config.context
@@ -148,7 +145,7 @@ def read_private_samples(
     table, and if no sample is usable. Every other fault costs only the row or the file that has it."""
     if not os.path.exists(path):
         raise UsageError(f"{path} does not exist: check the path of the data")
-    tally = Tally(config.rules_in_force)
+    tally = Tally()
     group_column = config.group_column if codebook is None else codebook.group
     folder = path if path.is_dir() else path.parent
 
@@ -356,8 +353,7 @@ def _list_label_names(config: Config, kind: TableKind) -> Sequence[str]:
     """Return what the label column may be called. Only names decide, since no cell may affect another row."""
     if config.label_column:
         return [config.label_column]
-    rules = config.rules_in_force
-    return RoleRequest(kind, ReadOptions(rules=rules)).label_names if rules.has_column_roles else OF_PRIVATE_TEAMS
+    return RoleRequest(kind, ReadOptions()).label_names
 
 
 def _list_text_entries(path: Path, config: Config, classes: Sequence[str], tally: Tally) -> list[Entry]:
@@ -498,6 +494,3 @@ def _decode_images(
     if len(kept_places) < len(entries):
         images_n3SS = images_n3SS[kept_places]
     return [entries[place] for place in kept_places], images_n3SS
-
-
-forward_names(__name__)

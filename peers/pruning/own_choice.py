@@ -18,7 +18,6 @@ from torch import Tensor
 
 from decentralized.attribution import harm
 from decentralized.data.core.file_search import listed
-from decentralized.former_names import forward_names
 from decentralized.peers.exchange.pools import Pool
 from decentralized.peers.learning.own_results import pool_recognized, prepare_own_check
 from decentralized.peers.pruning.pruning_request import Pruning
@@ -118,7 +117,7 @@ def select_own_samples(
     sizes_m = influence.sizes_m if triage.has_folds(pruning.method) else np.abs(scores_m)
     share = None if pruning.share == AUTO else float(pruning.share)
     demand = Demand(share or 1.0, influence.team_size, task.num_outputs)
-    if share and is_large(demand, job.execution.rules) and sizes_m is not None and not record.failure:
+    if share and is_large(demand) and sizes_m is not None and not record.failure:
         rule = INFLUENTIAL
         final_n, early_n = find_margins(dataclasses.replace(record, run=run))
         places_m = triage.place_influential(evidence, Learning(sizes_m, final_n[ids_m], early_n[ids_m]), demand)
@@ -128,7 +127,7 @@ def select_own_samples(
     if share and share < 1:
         notes += describe_triage({rule: [share]})
     reasons_m = np.select([evidence.is_harmful_m, ~evidence.is_sound_m], ["harmful", "wrong label"], "beyond the share")
-    count = count_kept(job.whole_N.tolist(), share, job.execution.rules)[pool.post.me] if share else None
+    count = count_kept(job.whole_N.tolist(), share)[pool.post.me] if share else None
     rows = list_removed_rows(places_m, pruning.share, count).tolist()
     if not evidence.is_sound_m.all():
         methods = [pruning.method] if evidence.is_harmful_m.any() else []
@@ -191,6 +190,3 @@ def write_removed_rows(job: Job, selection: Selection, path: Path) -> None:
         label = data.task.names[int(data.targets_n[removal.id])]
         rows.append((removal.id, data.sources[removal.id], label, removal.score, removal.reason))
     write_table(path, rows)
-
-
-forward_names(__name__)

@@ -18,13 +18,11 @@ import torch
 from torch import Tensor
 
 from decentralized.data.core.batches import Batches
-from decentralized.former_names import forward_names
 from decentralized.peers.exchange.peer_fleet import PeerFleet
 from decentralized.peers.exchange.pools import LinkedPool
 from decentralized.peers.exchange.post import TRAIN
 from decentralized.peers.learning.own_rounds import Owner
 from decentralized.peers.learning.team_job import TeamJob
-from decentralized.peers.pruning import legacy
 from decentralized.peers.pruning.own_choice import Selection, list_kept_ids
 from decentralized.peers.pruning.pruning_request import Pruning
 from decentralized.pruning.stage2 import stage2_plan
@@ -71,9 +69,6 @@ def plan_trainings(
     new_labels = NewLabels(number_own(ids_k.contiguous()), labels_k) if corrected else None
 
     def draw_share(share: Share) -> Tensor:
-        if not job.execution.rules.has_shared_control:
-            kept[me] = number_own(legacy.draw_control_ids(job, me, kept_N[me]))
-            return torch.cat(kept)
         random_n = stage2_plan.draw_numbers(numbered)
         if share == AUTO:
             return stage2_plan.draw_as_many(numbered, kept_ids, random_n)
@@ -113,7 +108,7 @@ def shorten_job(job: TeamJob, kept_ids: Tensor, counts_N: Sequence[int], setting
     [share] = job.shares
     shards = [shard[:count] for shard, count in zip(job.shards, counts_N, strict=True)]
     shards[share.owner] = kept_ids
-    config = dataclasses.replace(job.config, log=(), tensorboard=False, **settings)
+    config = dataclasses.replace(job.config, log=(), **settings)
     weight_digests = (job.identity.get(name) for name in ("frozen", "published"))
     return dataclasses.replace(
         job,
@@ -138,6 +133,3 @@ def train_pruned(job: TeamJob, pool: LinkedPool, phase: int, folder: Path, notes
         trainer.run()
         fleet.enter_round(trainer.rounds)  # the final models follow the last round
         return trainer.model()
-
-
-forward_names(__name__)

@@ -14,7 +14,6 @@ import torch
 from torch import Tensor
 
 from decentralized.attribution import harm
-from decentralized.former_names import accept_keyword
 from decentralized.peers.exchange.masks import TENSORS
 from decentralized.peers.exchange.pools import LinkedPool, TeamRefusal
 from decentralized.peers.learning.team_job import TeamJob
@@ -31,7 +30,6 @@ BATCH_SIZE = 1024
 class TeamInfluence(harm.Team):
     """Hold the last layer of the team's model, with its inputs at this owner. All owners must make the same calls."""
 
-    @accept_keyword(judges="validation")
     def __init__(self, job: TeamJob, model_1D: Tensor, validation: Validation, pool: LinkedPool):
         self.task = job.samples.task
         self.validation = validation
@@ -93,7 +91,7 @@ class TeamInfluence(harm.Team):
 
     def deal_folds(self, v: int) -> harm.Folds:
         """Return the folds of the run, which hide enough samples."""
-        own_v = deal_own_samples(self.validation, self.pool.post.me, self.seed or 0, self.pool.rules)
+        own_v = deal_own_samples(self.validation, self.pool.post.me, self.seed or 0)
         return harm.Folds(self.validation.folds, sum(self.validation.sizes_N), torch.from_numpy(own_v))
 
     def add_gradients(self, gradients: Iterable[Tensor]) -> list[Tensor]:

@@ -138,8 +138,6 @@ def compare_models(
     over_stage1 = compare_with(ALL)
     leads = {method: compare_with(model) for model, method in enumerate(controls, start=PRUNED + 1)}
     verdict = Verdict(team, own, over_stage1, leads.get("random"), notes, leads.get("noprune"), list(controls))
-    if not pool.rules.has_guarded_team_verdict:
-        return replace(verdict, has_picked_checks=has_picked_checks)
     [picking_owners] = pool.count([[int(has_picked_checks)]])
     is_guessing = is_team_guessing(job, models[ALL], pool)
     return replace(verdict, has_picked_checks=bool(picking_owners), is_guessing=is_guessing)

@@ -14,9 +14,7 @@ from dataclasses import dataclass
 
 import numpy as np
 
-from decentralized.former_names import accept_keyword, forward_names
 from decentralized.utils.random import numpy_rng
-from decentralized.utils.stored.formats import Rules
 from decentralized.utils.wording import count_noun
 
 # A change of these three would give stored runs other folds, so it needs a rule of the format.
@@ -56,13 +54,12 @@ def deal_samples(sizes_N: Sequence[int], G: int) -> list[np.ndarray]:
     return np.split(np.arange(sum(sizes_N)) % G, np.cumsum(sizes_N)[:-1])
 
 
-@accept_keyword(judges="validation")
-def deal_own_samples(validation: Validation, owner: int, seed: int, rules: Rules) -> np.ndarray:
+def deal_own_samples(validation: Validation, owner: int, seed: int) -> np.ndarray:
     """Return the fold [v] of each sample of one owner.
 
     Rows that are sorted by class would give all folds the same mix of classes, whose chance would look like harm."""
     folds_v = deal_samples(validation.sizes_N, validation.folds)[owner]
-    return numpy_rng(seed, "folds of harm", owner).permutation(folds_v) if rules.has_permuted_folds else folds_v
+    return numpy_rng(seed, "folds of harm", owner).permutation(folds_v)
 
 
 def is_hidden(sizes_N: Sequence[int], G: int) -> bool:
@@ -80,7 +77,6 @@ def describe_validation(validation: Validation, names: Sequence[str]) -> str:
     return f"scored against {samples} drawn from the training data, whose mistakes they share ({sizes})"
 
 
-@accept_keyword(judges="validation")
 def describe_shortage(validation: Validation, names: Sequence[str]) -> str:
     """Return how many validation samples the test of harm needs, and at which owners they would do."""
     enough_N = list(validation.sizes_N)
@@ -93,6 +89,3 @@ def describe_shortage(validation: Validation, names: Sequence[str]) -> str:
         f"the test of harm needs {FEWEST_FOLDS * FEWEST_HIDDEN} {kind} samples outside any one owner, {FEWEST_HIDDEN} "
         f"in each fold, which takes {missing_N.sum()} more ({additions})"
     )
-
-
-forward_names(__name__)

@@ -15,7 +15,6 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from decentralized.former_names import forward_names
 from decentralized.pruning.rules.kept_counts import describe_true_share
 from decentralized.pruning.rules.lone_samples import add_second_samples, list_lone_shards
 from decentralized.pruning.rules.request import Request
@@ -100,15 +99,13 @@ def complete_batches(stage1: Stage1, kept_ids: Tensor, selection: str, scores_n:
     return ids
 
 
-def keep_share(
-    stage1: Stage1, scores_n: Tensor, ratio: float, selection: str, pruned: Stage1 | None = None, method: str = ""
-) -> Tensor:
+def keep_share(stage1: Stage1, scores_n: Tensor, ratio: float, selection: str, method: str = "") -> Tensor:
     """Return the ids that a selection keeps in a trial of a share. One that trains to choose gives way to its
-    substitute. ``pruned``: the run of the scores, if that is not stage 1. ``method``: theirs."""
+    substitute. ``method``: that of the scores."""
     entry = get_selection_entry(selection)
     if entry.count_trainings and entry.substitute:
         entry = get_selection_entry(entry.substitute)
-    return import_place(entry.function)(Request(stage1, pruned or stage1, method, scores_n, ratio))
+    return import_place(entry.function)(Request(stage1, stage1, method, scores_n, ratio))
 
 
 def keep_as_many(stage1: Stage1, random_n: Tensor) -> Tensor:
@@ -154,6 +151,3 @@ def explain_staying(stage1: Stage1, unsound: np.ndarray, ratio: Share) -> str:
         flags = ["--train_ratio auto"]
     advice = f": to remove them, use {' '.join(flags)}" if flags else ""
     return reason + advice
-
-
-forward_names(__name__)

@@ -7,12 +7,9 @@ from collections.abc import Callable
 from typing import Any
 
 from decentralized.data.tasks.task import Task
-from decentralized.former_names import forward_names
-from decentralized.pruning.legacy import choose_former_default
 from decentralized.training.core.data_split import load_data
 from decentralized.training.core.new_labels import KINDS
 from decentralized.training.core.prepared_job import Job
-from decentralized.training.protocols import load_protocol
 from decentralized.training.storage.run_folder import format_own_text
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.errors import UsageError
@@ -28,7 +25,6 @@ from decentralized.utils.registry import (
     is_own_selection,
     load,
 )
-from decentralized.utils.stored.formats import Rules
 from decentralized.utils.stored.pruning_sentences import UNSCORED, format_share
 from decentralized.utils.user_code import short
 
@@ -45,21 +41,19 @@ def choose_selection(config: PruningConfig, job: Job, ratio: Share, asked: str |
         raise UsageError(f"--selection {asked} needs {need}: remove the flag.")
     if asked:
         return asked
-    rules, task = job.execution.rules, job.dataset.task
-    if is_top_by_default(config, rules, task):
+    task = job.dataset.task
+    if is_top_by_default(config, task):
         return "top"
     if not task.one_class:
         return "cover"
-    if rules.has_triage:
-        return "triage"
-    return choose_former_default(rules, ratio, load_protocol(job.config).has_consensus(job))
+    return "triage"
 
 
-def is_top_by_default(config: PruningConfig, rules: Rules, task: Task) -> bool:
+def is_top_by_default(config: PruningConfig, task: Task) -> bool:
     """Return whether a share of the samples is that with the highest scores, unless a flag says otherwise."""
-    if task.one_class and rules.has_triage:
+    if task.one_class:
         return False
-    return config.prune_scope == "global" or task.kind not in KINDS or not rules.has_cover
+    return config.prune_scope == "global" or task.kind not in KINDS
 
 
 def check_selection(config: PruningConfig) -> None:
@@ -80,8 +74,6 @@ def find_missing_need(selection: str | None, job: Job) -> str | None:
     entry = get_selection_entry(selection)
     if entry.needs_classes and not job.dataset.task.one_class:
         return CLASSES
-    if entry.needs_consensus and not load_protocol(job.config).has_consensus(job):
-        return "workers that average their models"
     return None
 
 
@@ -124,6 +116,3 @@ def load_rule(selection: str) -> Callable[..., Any]:
             "columns score, label and worker, and how many ids of its index to return."
         ) from error
     return rule
-
-
-forward_names(__name__)

@@ -295,7 +295,7 @@ def keeps_top_scores(config: PruningConfig) -> bool:
     if config.selection or config.train_ratio == AUTO:
         return get_selection_entry(config.selection).is_ranking
     try:
-        return is_top_by_default(config, config.rules_in_force, load_data(use_model_a(config)).task)
+        return is_top_by_default(config, load_data(use_model_a(config)).task)
     except UsageError:  # the cell reports it in its turn
         return False
 

@@ -23,6 +23,7 @@ from decentralized.utils.process.command import refuse_without_memory
 from decentralized.utils.process.progress import say_once
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_files import read_json
+from decentralized.utils.stored.upgrade import is_older, read_run_config
 
 PLACES = ("*", "*/seed-*", "*/*/seed-*")  # of a run, of its seeds, and of the cells of an experiment
 UNNAMED = (  # flags that change a pruning, but not the name of its folder
@@ -70,15 +71,12 @@ def find_same_run(config: PruningConfig, runs: dict[str, list[Path]]) -> Path | 
 
 
 def is_same_run(run: RunFolder, config: PruningConfig, job: Job) -> bool:
-    """Return whether a run has the data and the rules of a job, and no pruning that stands in the way."""
-    record = read_json(run.stage1.config_path)
-    if record["identity"].get("digest") != job.identity["digest"]:
-        return False
-    if record["execution"].get("rules") != job.execution.rules:
+    """Return whether a run has this format and the data of a job, and no pruning that stands in the way."""
+    record = read_run_config(run.stage1.config_path)
+    if is_older(record) or record["identity"].get("digest") != job.identity["digest"]:
         return False
     if record["config"].get("ledger") or (run.stage1.is_finished and not any(run.stage1.checkpoints_path.glob("*"))):
         return False
     flags = dataclasses.replace(config, objective=choose_objective(config, job)).to_json()
     prunings = [stage.read_setup()["config"] for stage in run.list_stages() if stage.is_stage2 and stage.has_run]
-    prunings = [{"kfac_checkpoints": 1, **stored} for stored in prunings]  # older ones lack it
     return all((stored.get(name) or None) == (flags[name] or None) for stored in prunings for name in UNNAMED)

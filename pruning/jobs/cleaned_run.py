@@ -17,7 +17,6 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from decentralized.former_names import forward_names
 from decentralized.pruning.jobs.refitted_models import add_refits
 from decentralized.pruning.retraining import train_and_compare
 from decentralized.pruning.stage2.stage2_plan import plan_corrected_data
@@ -62,6 +61,3 @@ def suggest_labels(check: SampleRecord) -> NewLabels:
         replaced_k, _ = read_new_labels(job.config.new_labels, job.dataset)
         is_new_m |= np.isin(check.ids_m, replaced_k.numpy()) & is_train_m
     return NewLabels(torch.from_numpy(check.ids_m[is_new_m]), torch.from_numpy(check.judgement.suggested_m[is_new_m]))
-
-
-forward_names(__name__)

@@ -13,7 +13,6 @@ from typing import Any
 import torch
 
 from decentralized.attribution.dice import score_centred_pairs, score_worker_pairs
-from decentralized.former_names import forward_names
 from decentralized.pruning.choosing.kept_samples import select_stage2
 from decentralized.pruning.choosing.ratio_choice import count_choosing_folds
 from decentralized.pruning.outputs.removal_reasons import remember_verdicts
@@ -144,6 +143,3 @@ def write_node_view(stage1: Stage1, method: str) -> Path:
     path = RunFolder(stage1.folder).locate_node_view(stage1.label(method))
     write_json(path, record)
     return path
-
-
-forward_names(__name__)

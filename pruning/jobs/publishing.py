@@ -6,7 +6,6 @@ from pathlib import Path
 from typing import Any
 
 from decentralized.data.checked.checked_reading import OF_USERS
-from decentralized.former_names import forward_names
 from decentralized.pruning.jobs.inspections import has_advice
 from decentralized.pruning.jobs.prune import write_node_view
 from decentralized.pruning.outputs.across_seeds import SUMMARIES, summarize_comparisons
@@ -159,12 +158,10 @@ def _draw_extreme_samples(stage1: Stage1, method: str) -> Path:
     return path
 
 
-def print_figures(folder: Path, results: dict[str, Any], method: str | None = None) -> None:
-    """Print where the figures of a sweep, of an audit and of the workers' scores are."""
+def print_figures(folder: Path, results: dict[str, Any]) -> None:
+    """Print where the figures of a sweep and of an audit are."""
     figures = {"test result by kept share": "sweep", "scores against retraining": "audit"}
     figures = {what: name for what, name in figures.items() if name in results}
-    if method not in (None, "random"):
-        figures["scores by worker"] = f"node_view_{method}"
     for what, name in figures.items():
         if (picture := folder / f"{name}.png").is_file():
             print(f"{what}: {picture}")
@@ -178,6 +175,3 @@ def describe_loss_curves(folder: Path, has_plots: bool) -> str:
     if has_plots and picture.is_file():
         return f"loss curves: {picture}"
     return f"loss curves: python -m visualization.plot_utils {quote_word(folder)} --loss"
-
-
-forward_names(__name__)

@@ -109,14 +109,14 @@ def refit_model(run: FinishedRun, is_alone: bool = False) -> Tested:
     labels = job.dataset.targets_n
     v = len(job.val_ids)
     is_spared = find_spared(job) & (not is_alone)
-    places_s, weights_s = draw_stand_ins(labels[job.train_ids], is_spared, v, job.seed_of_folds)
+    places_s, weights_s = draw_stand_ins(labels[job.train_ids], is_spared, v, job.config.seed)
     ids_k = torch.cat([job.val_ids, job.train_ids[places_s]])
     features_kF = read_features(job, model_1D, job.samples, ids_k)
     weights_k = job.samples.task.weights(job.samples.targets_n).cpu()[ids_k] * torch.cat([torch.ones(v), weights_s])
     start_CA = torch.zeros_like(layer_CA) if is_alone else layer_CA
     group_k = list_fold_groups(job, ids_k)
     refit = refit_last_layer(
-        start_CA, features_kF, labels[ids_k], weights_k, job.seed_of_folds, group_k, count_fold_draws(job)
+        start_CA, features_kF, labels[ids_k], weights_k, job.config.seed, group_k, count_fold_draws(job)
     )
     return measure_model(job, replace_layer(job, model_1D, refit.layer_CA))
 

@@ -8,7 +8,6 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
-from decentralized.former_names import forward_names
 from decentralized.pruning.outputs.row_changes import (
     inherit_changes,
     list_changes,
@@ -17,7 +16,6 @@ from decentralized.pruning.outputs.row_changes import (
     write_changes,
     write_verdicts,
 )
-from decentralized.training.labels.legacy import apply_suggestions
 from decentralized.training.labels.record_store import read_parts, read_record, store_parts
 from decentralized.training.labels.returned.given_back import write_user_files
 from decentralized.training.labels.sample_record import SampleRecord
@@ -71,8 +69,7 @@ def add_last_removals(run: FinishedRun, record: SampleRecord) -> SampleRecord:
     comparison = read_json(RunFolder(run.folder).last_comparison_path)
     is_stage1_last = read_parts(run).get("last model", {}).get("is_stage1")
     if is_stage1_last or comparison["algorithm"] in ("noprune", "relabel"):
-        is_stale = record.removals is not None and run.job.execution.rules.has_removals_of_last_model
-        return replace(record, removals={}) if is_stale else record
+        return record if record.removals is None else replace(record, removals={})
     if is_unchanged(comparison):
         return replace(record, removals={})
     path = locate_changes(run.folder / comparison["runs"]["stage2"][0])
@@ -88,20 +85,20 @@ def remember_changes(run: FinishedRun, comparison: dict[str, Any] | None) -> Non
         return
     if comparison is None or "last model" in read_parts(run):
         store_parts(run, {"last model": {"is_stage1": comparison is None}})
-    if comparison and not is_unchanged(comparison) and run.job.execution.rules.has_one_label_check:
+    if comparison and not is_unchanged(comparison):
         changes = list_changes(run, read_used_record(run), comparison)
         write_changes(locate_changes(run.folder / comparison["runs"]["stage2"][0]), changes)
 
 
 def remember_verdicts(stage1: Stage1) -> None:
     """Store a classifier's verdicts for the stages of a sweep, which names no model and so writes no cleaned.csv."""
-    if stage1.job.dataset.task.one_class and stage1.job.execution.rules.has_one_label_check:
+    if stage1.job.dataset.task.one_class:
         write_verdicts(stage1, replace(read_used_record(stage1), changes=inherit_changes(stage1)))
 
 
 def publish_pruned_data(stage1: Stage1) -> list[str]:
     """Write both files after a pruning of a classifier. It may have needed no label check."""
-    if not stage1.job.dataset.task.one_class or not stage1.job.execution.rules.has_one_label_check:
+    if not stage1.job.dataset.task.one_class:
         return []
     return publish_record(stage1, read_used_record(stage1))
 
@@ -111,8 +108,6 @@ def read_used_record(stage1: FinishedRun) -> SampleRecord:
     record = read_record(stage1)
     if stage1.config.check_with and not record.has_check:  # the flag had no effect
         record = read_record(replace(stage1, config=replace(stage1.config, check_with=None)))
-    if not record.has_check and (suggestions := read_parts(stage1).get("labels")):  # of an older version's check
-        record = apply_suggestions(record, **suggestions)
     return record
 
 
@@ -122,6 +117,3 @@ def publish_checked_data(run: FinishedRun, check: SampleRecord) -> list[str]:
         return []
     stored = read_record(run)  # a program's own check lacks the prunings
     return publish_record(run, replace(check, harm=stored.harm, removals=stored.removals))
-
-
-forward_names(__name__)

@@ -15,7 +15,6 @@ from typing import Any
 
 import numpy as np
 
-from decentralized.training.labels.legacy import narrow_wrong_labels
 from decentralized.training.labels.record_store import read_record
 from decentralized.training.scoring.formulas import has_two_formulas, strip_formula
 from decentralized.training.scoring.own_methods import strip_code
@@ -56,12 +55,10 @@ def write_score_table(stage1: Stage1) -> Path:
                 if has_two_formulas(strip_formula(strip_digest(path.stem))):
                     formulas[f"formula_{name}"] = spell_formula(stored["settings"].get("options", {}).get("is_centred"))
     record = read_record(stage1)
-    has_all_marks = stage1.job.execution.rules.has_all_wrong_labels_in_scores
     for method in [name for name in codes if name in record.harm]:  # it has pruned by triage
         columns[f"is_harmful_{method}"] = record.harm[method].is_harmful_m[ids].tolist()
         if record.has_check:
-            is_wrong_n = record.is_wrong_n if has_all_marks else narrow_wrong_labels(record, method)
-            columns[f"is_wrong_{method}"] = is_wrong_n[ids].tolist()
+            columns[f"is_wrong_{method}"] = record.is_wrong_n[ids].tolist()
     for stage in folder.list_stages():
         with skip_damaged():
             pruning = stage.read_setup()["pruning"] or {}

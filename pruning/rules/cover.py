@@ -22,7 +22,6 @@ from torch import Tensor
 
 from decentralized.data.tasks.multilabel import UNKNOWN
 from decentralized.data.tasks.task import Task
-from decentralized.former_names import forward_names
 from decentralized.pruning.rules.quotas import divide_places, group_samples, place_useless_samples
 from decentralized.pruning.rules.request import Request
 from decentralized.training.core.new_labels import view_labels
@@ -65,7 +64,7 @@ def keep_cover(request: Request) -> Tensor:
 
 def needs_typical(stage1: Stage1, ratio: float) -> bool:
     """Tell whether a cover weights all samples alike: few are kept, and the network memorizes the hard ones."""
-    if ratio >= SMALL_SHARE or not stage1.job.execution.rules.has_typical_cover:
+    if ratio >= SMALL_SHARE:
         return False
     memorized = find_memorized(stage1).sum() / len(stage1.job.train_ids)
     if memorized < MEMORIZED:
@@ -219,6 +218,3 @@ def measure_distances(points_bF: np.ndarray, reach: float) -> np.ndarray:
     """Return the Euclidean distances [b, b] as whole numbers, of which LEVELS is the ``reach``."""
     centred_bF = torch.from_numpy(points_bF - points_bF.mean(0, dtype=np.float64))
     return torch.cdist(centred_bF, centred_bF).fill_diagonal_(0).mul_(LEVELS / reach).round_().numpy()
-
-
-forward_names(__name__)

@@ -16,8 +16,6 @@ from typing import NamedTuple
 
 import numpy as np
 
-from decentralized.utils.stored.formats import Rules
-
 FEWEST_KEPT = 5000  # samples; with fewer, or with fewer
 FEWEST_OF_CLASS = 400  # in the mean class, a cover is better
 CUT_FACTOR = 1.5  # the skipped share of the unlearned samples, over the removed share of all samples
@@ -45,10 +43,9 @@ class Learning(NamedTuple):
     early_margins_m: np.ndarray  # the same without what a long training has memorized
 
 
-def is_large(demand: Demand, rules: Rules) -> bool:
+def is_large(demand: Demand) -> bool:
     """Return whether triage keeps the influential samples. Otherwise it keeps a cover."""
-    has_enough = demand.share * demand.samples >= FEWEST_KEPT and demand.kept_of_class >= FEWEST_OF_CLASS
-    return rules.has_influential_triage and has_enough
+    return demand.share * demand.samples >= FEWEST_KEPT and demand.kept_of_class >= FEWEST_OF_CLASS
 
 
 def measure_sizes(influences_mG: np.ndarray) -> np.ndarray:

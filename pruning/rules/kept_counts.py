@@ -9,19 +9,15 @@ from collections.abc import Sequence
 
 import numpy as np
 
-from decentralized.pruning.legacy import round_each_shard
-from decentralized.utils.stored.formats import Rules
 from decentralized.utils.stored.pruning_sentences import format_share
 
 NOTABLE = 0.005  # the difference between two shares from which a line gives the true one
 
 
-def count_kept(sizes_N: Sequence[int], share: float, rules: Rules) -> list[int]:
+def count_kept(sizes_N: Sequence[int], share: float) -> list[int]:
     """Return counts that add up to the share of all samples, unless that would empty a worker.
 
     This is the method of Sainte-Laguë, so no worker keeps fewer samples for a larger share."""
-    if not rules.has_exact_share:
-        return round_each_shard(sizes_N, share)
     workers_m = np.repeat(np.arange(len(sizes_N)), sizes_N)
     places_m = np.concatenate([np.arange(size) for size in sizes_N])
     shares_m = (places_m + 0.5) / np.repeat(sizes_N, sizes_N)  # from which rounding would keep a sample

@@ -41,7 +41,7 @@ class Request:
 
 def count_kept_by_worker(stage1: Stage1, share: float) -> list[int]:
     """Return how many samples each worker keeps under ``--prune_scope worker``."""
-    return count_kept([len(shard) for shard in stage1.job.shards], share, stage1.job.execution.rules)
+    return count_kept([len(shard) for shard in stage1.job.shards], share)
 
 
 def select_best(

@@ -5,8 +5,6 @@ Legend: n samples of the data set, m training samples with a weight, C classes.
 
 from __future__ import annotations
 
-from pathlib import Path
-
 import numpy as np
 import torch
 from torch import Tensor
@@ -25,7 +23,6 @@ from decentralized.utils.errors import UsageError
 from decentralized.utils.influence import join_parameters, load_curvature
 from decentralized.utils.process.progress import say_once
 from decentralized.utils.registry import DIFFICULTIES, Share, get_selection_entry, is_baseline
-from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.pruning_sentences import UNSCORED
 
 # With so many steps and validation samples, kfac finds harm that IF misses (docs/measurements/pruning-results.md).
@@ -62,7 +59,7 @@ def name_test(stage1: Stage1, method: str) -> str:
     """Return the name of a method's test in the record's file."""
     if has_own_test(method) and has_one_model(stage1):
         return locate_folds(stage1, method, stage1.run.val_ids, select_options(stage1.config)).stem
-    return locate_harm(stage1).stem
+    return name_if_test(stage1)
 
 
 def make_test(stage1: Stage1, method: str) -> Harm:
@@ -89,10 +86,10 @@ def has_one_model(stage1: Stage1) -> bool:
     return load_protocol(stage1.config).has_consensus(stage1.job) or stage1.config.target.startswith("worker")
 
 
-def locate_harm(stage1: Stage1) -> Path:
-    """Return the file in which older versions stored IF's test. Its stem names that test in the record's file."""
+def name_if_test(stage1: Stage1) -> str:
+    """Return the name of IF's test in the record's file."""
     digest = digest_json([stage1.final_state, stage1.config.target, digest_tensors({"ids": stage1.run.val_ids})])
-    return RunFolder(stage1.folder).influence_path / f"harm-{digest[:12]}.safetensors"
+    return f"harm-{digest[:12]}"
 
 
 def examine_run(stage1: Stage1) -> HarmTest:
@@ -107,7 +104,7 @@ def examine_run(stage1: Stage1) -> HarmTest:
     if len(layer_CA) != job.dataset.task.num_outputs or layer.train_features.shape[:-1] != job.train_ids.shape:
         raise UsageError("the last linear layer does not give the outputs of the network.")
     is_counted = job.sample_weights_n[job.train_ids].numpy() > 0
-    is_wide = len(layer_CA) > harm.WIDE_LAYER and job.execution.rules.has_quick_calibration
+    is_wide = len(layer_CA) > harm.WIDE_LAYER
     result = harm.find_harmful_samples(
         layer_CA,
         layer.train_features,
@@ -117,7 +114,7 @@ def examine_run(stage1: Stage1) -> HarmTest:
         class_weights_C=job.samples.task.weights(torch.arange(len(layer_CA), device=layer_CA.device)),
         residuals_mC=layer.train_residuals,
         is_counted_m=is_counted,
-        team=harm.Team(job.seed_of_folds, harm.FOLDS_OF_WIDE_LAYER if is_wide else harm.MOST_FOLDS),
+        team=harm.Team(job.config.seed, harm.FOLDS_OF_WIDE_LAYER if is_wide else harm.MOST_FOLDS),
         curvature=load_curvature(layer) if layer.head.out_features > 1 else None,
     )
     return HarmTest(result.is_found, *(values[is_counted] for values in result[1:]))
@@ -131,7 +128,7 @@ def explain_missing_harm(stage1: Stage1, method: str, share: Share) -> dict[str,
     if not get_selection_entry(stage1.choose_selection(share)).has_harm_test or np.any(load_harm(stage1, method)):
         return {}
     v = len(stage1.run.val_ids)
-    is_possible = has_one_model(stage1) if has_own_test(method) else locate_harm(stage1).stem in read_parts(stage1)
+    is_possible = has_one_model(stage1) if has_own_test(method) else name_if_test(stage1) in read_parts(stage1)
     lines = harm.describe_no_harm(v, is_tested=v >= harm.FEWEST_FOLDS and is_possible)
     if is_possible and not has_own_test(method):
         is_measured = stage1.run.num_steps in FEW_STEPS and v >= ENOUGH_FOR_KFAC

@@ -208,7 +208,7 @@ def has_folds(method: str) -> bool:
 
 def choose_rule(stage1: Stage1, method: str, share: float) -> str:
     """Return the rule by which triage chooses among the sound samples."""
-    if not is_large(describe_demand(stage1, share), stage1.job.execution.rules):
+    if not is_large(describe_demand(stage1, share)):
         return COVER
     if load_record(stage1, is_pruning=True).failure or (has_folds(method) and load_sizes(stage1, method) is None):
         return COVER

@@ -13,5 +13,4 @@ Real owners carry out that plan in peers/pruning/. A simulation does so here:
     stage2_run.py        its training
     stage_comparison.py  stage 2 against stage 1 and its controls; losing_groups.py: classes and workers that lost
     score_control.py     the command that shows what the scores alone gain
-    legacy.py            the controls before format 16
 """

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from decentralized.former_names import forward_names
 from decentralized.pruning.stage2.stage2_course import FEWEST_STEPS, LENGTH, mix_start
 from decentralized.training.core.start_row import format_start_row
 from decentralized.training.labels.checked_run import prepare_check
@@ -35,6 +34,3 @@ def suggest_continuing(stage1: FinishedRun) -> None:
     is_long = summary["seconds"] > LONG_SECONDS and LENGTH * stage1.job.total_steps >= FEWEST_STEPS
     if is_long and load_protocol(config).has_consensus(stage1.job):
         say_once("this stage 2 takes as long as stage 1: --stage2_from stage1 needs a quarter of the steps")
-
-
-forward_names(__name__)

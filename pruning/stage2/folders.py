@@ -14,7 +14,6 @@ from pathlib import Path
 from typing import Any
 
 from decentralized.pruning.choosing.selections import choose_selection
-from decentralized.pruning.legacy import restate_as_format_1
 from decentralized.pruning.stage2.stage2_record import (
     WITHOUT_SHARE,
     Origin,
@@ -233,7 +232,7 @@ def is_already_trained(config: PruningConfig, run_dir: Path, pruning: dict[str, 
     folder = RunFolder(run_dir)
     is_undecided = not (config.resume or config.overwrite)
     if is_undecided and is_same_pruning(read_pruning(run_dir), pruning) and is_only_control(run_dir):
-        if not stored_run.list_other_settings(config, read_json(folder.config_path)):
+        if not stored_run.list_other_settings(config, stored_run.read_run_record(run_dir)):
             role = "the run with random pruning" if pruning["algorithm"] == "random" else "stage 2"
             say(f"reusing {run_dir} as {role}")
             return True
@@ -258,7 +257,7 @@ def is_same_pruning(then: dict[str, Any] | None, now: dict[str, Any]) -> bool:
         then = {"is_centred": False} | then
     notes = (*OF_CODE, "check_failure")  # the digest of the kept samples shows whether these matter
     then, now = ({name: value for name, value in record.items() if name not in notes} for record in (then, now))
-    return then == restate_as_format_1(now, then)
+    return then == now
 
 
 def is_only_control(run_dir: Path) -> bool:

@@ -11,8 +11,7 @@ from typing import Any, NamedTuple
 from torch import Tensor
 
 from decentralized.pruning.choosing.kept_samples import select_kept_samples
-from decentralized.pruning.legacy import recall_outdated_pruning
-from decentralized.pruning.stage2 import folders, legacy
+from decentralized.pruning.stage2 import folders
 from decentralized.pruning.stage2.continuation import describe_start
 from decentralized.pruning.stage2.stage2_plan import (
     Training,
@@ -71,7 +70,7 @@ def resolve_plans(stage1: FinishedRun, data: Stage2) -> Plans:
 
 def resolve_plan(stage1: FinishedRun, data: Stage2) -> TrainingPlan:
     """Return the plan of one training."""
-    config, origin = stage1.config, data.origin
+    origin = data.origin
     if origin.cleaning:
         run_dir = folders.locate_cleaning(stage1, origin.cleaning)
         files = list_files(stage1, data, origin.method)
@@ -80,9 +79,6 @@ def resolve_plan(stage1: FinishedRun, data: Stage2) -> TrainingPlan:
         assert isinstance(stage1, Stage1) and data.kept_ids is not None  # scores have chosen them
         name, run_dir = folders.name_pruning_folder(stage1, origin)
         record = describe_pruning(stage1, origin, data.kept_ids, name)
-        if outdated := recall_outdated_pruning(config, run_dir, folders.read_pruning(run_dir), record):
-            kept_ids, record = outdated
-            data = replace(data, kept_ids=kept_ids)
         record["algorithm"], run_dir = folders.follow_edited_code(stage1, origin.method, run_dir, record)
         files = list_files(stage1, data, record["algorithm"])
     return complete_plan(stage1, data, run_dir, record, files)
@@ -121,12 +117,7 @@ def draw_share(stage1: FinishedRun, share: Share) -> Tensor:
 def place_random_control(stage1: FinishedRun, control: Training) -> TrainingPlan:
     """Return that control with the folder and the record of ``--pruning_algorithm random``."""
     plan = resolve_plan(stage1, control.data)
-    return replace(plan, worker_weights=weigh_control(stage1, control, former=plan.worker_weights))
-
-
-def weigh_control(stage1: FinishedRun, plan: Training, former: str) -> str:
-    """Return the workers' weights of a control: the planned ones, or the ``former`` ones in an older run."""
-    return plan.worker_weights if stage1.job.execution.rules.has_weighted_controls else former
+    return replace(plan, worker_weights=control.worker_weights)
 
 
 def derive_full_control(stage1: FinishedRun, plan: Training) -> TrainingPlan | None:
@@ -139,8 +130,7 @@ def place_full_control(stage1: FinishedRun, control: Training) -> TrainingPlan:
     """Return the control on all samples with its folder, which several prunings share."""
     config, run_dir = stage1.config, folders.locate_equal_steps(stage1)
     assert run_dir is not None  # it has been planned
-    former = "samples" if legacy.is_control_reweighted(stage1) else config.worker_weights
-    worker_weights = weigh_control(stage1, control, former)
+    worker_weights = control.worker_weights
     record = {"algorithm": "noprune", "ratio": 1.0, "stage1": stage1.final_state, **describe_start(stage1)}
     if worker_weights != config.worker_weights:
         run_dir = run_dir.with_name(f"{run_dir.name}_by_samples")

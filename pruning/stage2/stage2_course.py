@@ -16,7 +16,6 @@ from typing import Any, NamedTuple
 
 from torch import Tensor
 
-from decentralized.former_names import forward_names
 from decentralized.training.core.prepared_job import Job
 
 LEARNED_SHARE = 0.75  # of the start; the rest is the initial weights
@@ -67,7 +66,7 @@ def plan_course(basis: Basis) -> Course:
     if basis.is_continued:
         return Course(True, epochs, schedule)
     has_other_milestones = job.config.scheduler == "multistep" and epochs != basis.trained_epochs
-    if has_other_milestones and job.execution.rules.has_scaled_milestones:
+    if has_other_milestones:
         return Course(False, epochs, {"milestones": schedule["milestones"]})
     return Course(False, epochs, {})
 
@@ -77,8 +76,7 @@ def choose_epochs(basis: Basis) -> float | None:
     if basis.stage2_epochs is not None or not basis.is_continued:
         return basis.stage2_epochs
     epochs = LENGTH * basis.trained_epochs
-    if basis.job.execution.rules.has_shortest_continuation:
-        epochs = min(max(epochs, FEWEST_STEPS / basis.job.steps_per_epoch), basis.trained_epochs)
+    epochs = min(max(epochs, FEWEST_STEPS / basis.job.steps_per_epoch), basis.trained_epochs)
     return math.floor(round(epochs * 1e6, 3)) / 1e6  # an error of rounding must not add a round
 
 
@@ -104,6 +102,3 @@ def mix_start(job: Job, model_D: Tensor) -> Tensor:
     start_D = model_D.cpu().clone()
     start_D[:P] = LEARNED_SHARE * start_D[:P] + (1 - LEARNED_SHARE) * job.initial_ND[0, :P].cpu()
     return start_D
-
-
-forward_names(__name__)

@@ -23,7 +23,6 @@ from typing import NamedTuple
 import torch
 from torch import Tensor
 
-from decentralized.former_names import forward_names
 from decentralized.pruning.rules.triage import FEWEST_OF_WORKER
 from decentralized.pruning.stage2.stage2_course import Basis, Course, plan_course
 from decentralized.pruning.stage2.stage2_record import NewLabels, Origin, Stage2
@@ -58,15 +57,14 @@ def plan_stage2(basis: Basis, data: Stage2, is_uneven: bool) -> Training:
 
 def plan_corrected_data(job: Job, new_labels: NewLabels) -> Stage2:
     """Return the data of a stage 2 that only corrects labels. What stage 1 has left out stays out."""
-    is_pruned = job.config.keep_samples and job.execution.rules.has_kept_samples_in_relabel
-    return Stage2(Origin("relabel", 1.0, "relabel"), job.train_ids if is_pruned else None, new_labels)
+    return Stage2(Origin("relabel", 1.0, "relabel"), job.train_ids if job.config.keep_samples else None, new_labels)
 
 
 def can_stage1_stand_in(basis: Basis, origin: Origin) -> bool:
     """Return whether a stage 2 is needless if it finds nothing to remove or to correct."""
     if origin.cleaning:
         has_further_epochs = basis.is_continued and basis.stage2_epochs is not None
-        return not (has_further_epochs and basis.job.execution.rules.has_epochs_without_corrections)
+        return not has_further_epochs
     if basis.is_continued:
         return basis.stage2_epochs is None
     return not basis.has_other_network and basis.stage2_epochs in (None, basis.trained_epochs)
@@ -83,7 +81,7 @@ def plan_controls(
     job, data = basis.job, stage2.data
     has_all_samples = data.kept_ids is not None and len(data.kept_ids) == len(job.train_ids)
     is_own_control = stage2.course.is_continued and has_all_samples and data.new_labels is None
-    if is_own_control and job.execution.rules.has_distinct_controls and not may_repeat:
+    if is_own_control and not may_repeat:
         return ControlPlans()
     drawn = draw_random_data(job, data, draw_share) if basis.has_controls else None
     all_samples = None if data.origin.method == "noprune" else plan_full_control(basis, stage2)
@@ -122,8 +120,6 @@ def draw_numbers(job: Job) -> Tensor:
 
 def draw_as_many(job: Job, kept_ids: Tensor, random_n: Tensor) -> Tensor:
     """Return as many training samples as ``kept_ids``, by the highest random numbers. No worker is emptied."""
-    if not job.execution.rules.has_uniform_control:
-        return match_counts([shard.sort().values for shard in job.shards], kept_ids, random_n)
     random_n = random_n.clone()
     for shard in job.shards:
         random_n[shard[random_n[shard].argsort(descending=True, stable=True)[:FEWEST_OF_WORKER]]] = torch.inf
@@ -138,6 +134,3 @@ def match_counts(shards: Sequence[Tensor], kept_ids: Tensor, random_n: Tensor) -
         count = int(torch.isin(shard, kept_ids).sum())
         drawn.append(shard[random_n[shard].argsort(descending=True, stable=True)[:count]])
     return torch.cat(drawn).sort().values
-
-
-forward_names(__name__)

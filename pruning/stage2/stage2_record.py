@@ -166,5 +166,4 @@ def is_weighted_by_samples(stage1: FinishedRun, pruning: Mapping[str, Any]) -> b
         return pruning.get("is_reweighted", False)
     if pruning.get("is_auto") or get_selection_entry(pruning.get("selection")).is_by_sound_samples:
         return True
-    has_triage = stage1.job.execution.rules.has_triage and stage1.job.dataset.task.one_class
-    return has_triage and pruning["ratio"] < 1 and stage1.config.dp_noise is None
+    return stage1.job.dataset.task.one_class and pruning["ratio"] < 1 and stage1.config.dp_noise is None

@@ -9,11 +9,8 @@ from pathlib import Path
 from typing import Any, TypeVar
 
 from decentralized.data.corrections.sample_lists import stamp_data
-from decentralized.former_names import forward_names
-from decentralized.pruning import legacy
 from decentralized.pruning.stage2 import continuation, folders
 from decentralized.pruning.stage2.placed_plan import TrainingPlan
-from decentralized.pruning.stage2.stage2_settings import list_settings
 from decentralized.training.core.data_split import load_data
 from decentralized.training.runner import prepare_run
 from decentralized.training.scoring.stage1 import FinishedRun, Stage1
@@ -36,7 +33,7 @@ def train_by_plan(stage1: FinishedRun, plan: TrainingPlan, reuse: bool) -> Train
     if isinstance(stage1, Stage1):
         stage1.run.release()
         stage1.run.layer_fits.clear()
-    settings = plan.settings or list_settings(stage1, pruning["ratio"], plan.course)  # a program's own plan has none
+    settings = plan.settings
     config = dataclasses.replace(stage1.config, **{**settings, "worker_weights": plan.worker_weights})
     config = folders.decide_on_resume(config, run_dir, pruning, reuse)
     files = plan.files
@@ -58,7 +55,7 @@ def train_by_plan(stage1: FinishedRun, plan: TrainingPlan, reuse: bool) -> Train
     try:
         for flag, content in files.items():
             if isinstance(content, str):
-                content = stamp_list(stage1, config, folder, flag, content).encode()
+                content = stamp_list(stage1, config, content).encode()
             write_atomically(waiting[flag], operator.methodcaller("write", content))
         config = name_files(config, waiting)
         if folders.is_already_trained(config, run_dir, pruning):
@@ -81,13 +78,8 @@ def name_files(config: C, paths: Mapping[str, Path]) -> C:
     return dataclasses.replace(config, **flags)
 
 
-def stamp_list(stage1: FinishedRun, config: PruningConfig, stage2: RunFolder, flag: str, text: str) -> str:
-    """Return a list with the stamp of its data, unless the stored stage 2 is bound to the list without one."""
-    if not stage1.config.overwrite and legacy.is_bound_without_stamp(stage2, flag, text):
-        return text
+def stamp_list(stage1: FinishedRun, config: PruningConfig, text: str) -> str:
+    """Return a list with the stamp of its data."""
     sources = read_sources(stage1.run_dir)  # as recorded, so that the list stays the same if a file is renamed
     data = load_data(config) if stage1.config.changes_for_model_b else stage1.job.dataset  # images of another size
     return text.replace("\n", f"; data {stamp_data(data.fingerprint, sources)}\n", 1)
-
-
-forward_names(__name__)

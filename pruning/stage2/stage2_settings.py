@@ -33,11 +33,9 @@ def resolve_course(stage1: FinishedRun) -> Course:
     return plan_course(read_basis(stage1))
 
 
-def configure_stage2(
-    stage1: FinishedRun, ratio: float, kept: Path | None, course: Course | None = None
-) -> PruningConfig:
+def configure_stage2(stage1: FinishedRun, ratio: float, kept: Path | None) -> PruningConfig:
     """Return the configuration of a stage 2 on the samples that the file ``kept`` lists."""
-    settings = list_settings(stage1, ratio, course or resolve_course(stage1))
+    settings = list_settings(stage1, ratio, resolve_course(stage1))
     return dataclasses.replace(stage1.config, **settings | {"keep_samples": None if kept is None else str(kept)})
 
 
@@ -48,7 +46,7 @@ def list_settings(stage1: FinishedRun, ratio: float, course: Course) -> dict[str
     rounds = stage1.summary["rounds"]
     rounds_trained = stage1.summary.get("rounds_trained")
     is_cut = stage1.summary["stopped_early"] or rounds_trained is not None and rounds < rounds_trained
-    changes = config.changes_for_model_b if stage1.job.execution.rules.has_own_second_network else {}
+    changes = config.changes_for_model_b
     if changes and config.weights and "size" in stage1.job.dataset.reading:  # which came with the weights
         changes.setdefault("image_size", stage1.job.dataset.reading["size"])
     if is_cut:  # --patience ended stage 1 before its time, and stage 2 sees as many samples
@@ -58,7 +56,6 @@ def list_settings(stage1: FinishedRun, ratio: float, course: Course) -> dict[str
         changes["start_weights"] = None
     if config.chooses:
         changes |= {"choose_ratio": (), "train_ratio": ratio}  # the record says what it was made with
-    changes["rules"] = int(stage1.job.execution.rules)  # also with another network, and under --overwrite
     model = config.model_B or config.model
     if config.model_B and (options := list_own_options(config)):  # the algorithm keeps those of stage 1
         of_network = select_taken(options, list_takers(networks=[model]))

@@ -6,7 +6,7 @@ import numpy as np
 import pytest
 
 from decentralized.benchmarks.pruning import against_chance, cover_cost
-from decentralized.benchmarks.pruning.ccs import draw_evenly
+from decentralized.pruning.rules.score_strata import draw_evenly
 from decentralized.utils.registry import INFLUENCE
 from tests.command import load
 

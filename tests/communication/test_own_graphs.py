@@ -12,7 +12,8 @@ import torch
 
 from decentralized import main
 from decentralized.communication.graph_objects import read_graph
-from decentralized.communication.topology import build_topology, metropolis_hastings
+from decentralized.communication.mixing_weights import metropolis_hastings
+from decentralized.communication.topology import build_topology
 from decentralized.utils.errors import UsageError
 from decentralized.utils.registry import TOPOLOGIES
 from tests.command import arguments, refused

@@ -9,7 +9,8 @@ import pytest
 import scipy.sparse as sp
 from hypothesis import given, settings, strategies as st
 
-from decentralized.communication.topology import Topology, build_topology, metropolis_hastings
+from decentralized.communication.mixing_weights import metropolis_hastings
+from decentralized.communication.topology import Topology, build_topology
 from decentralized.utils.errors import UsageError
 from decentralized.utils.registry import TOPOLOGIES
 

@@ -5,7 +5,8 @@ import pandas as pd
 import pytest
 import scipy.sparse as sp
 
-from decentralized.communication.topology import build_topology, metropolis_hastings
+from decentralized.communication.mixing_weights import metropolis_hastings
+from decentralized.communication.topology import build_topology
 from decentralized.utils.errors import UsageError
 from tests.communication.test_topology import dense
 

@@ -14,16 +14,8 @@ from decentralized.homogeneous import paper as homogeneous_paper
 from decentralized.homogeneous.__main__ import main
 from decentralized.homogeneous.agent import load_agent
 from decentralized.homogeneous.args import PaperConfig, WalkConfig
-from decentralized.homogeneous.paper import (
-    BATCH,
-    GAMMA,
-    PaperAgent,
-    learn_from,
-    main_class_shards,
-    new_network,
-    reward,
-    seen,
-)
+from decentralized.homogeneous.paper import BATCH, GAMMA, PaperAgent, learn_from, new_network, reward, seen
+from decentralized.homogeneous.paper_nodes import main_class_shards
 from decentralized.homogeneous.policies import POLICIES, run
 from decentralized.homogeneous.schedule import Schedule, exchanged, improved, judged, unrolled, walk_as_run, worth
 from decentralized.homogeneous.world import World

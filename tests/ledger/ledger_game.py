@@ -20,7 +20,15 @@ if not all(map(find_spec, ("web3", "vyper", "eth_tester", "eth"))):  # importing
     pytest.skip("pip install -r requirements/ledger.txt", allow_module_level=True)
 
 from decentralized.ledger.payment.chain import MNEMONIC, Chain, Refused  # noqa: E402
-from decentralized.ledger.payment.payout import STAKE, Payout, Periods, Posting, Run, commitment, run_id  # noqa: E402
+from decentralized.ledger.payment.payout import (
+    STAKE,  # noqa: E402
+    Payout,  # noqa: E402
+    Periods,  # noqa: E402
+    Run,  # noqa: E402
+    commitment,  # noqa: E402
+    run_id,  # noqa: E402
+)
+from decentralized.ledger.payment.payout_list import Posting  # noqa: E402
 
 BOND = 10**18
 BUDGET = 1_000_003

@@ -7,7 +7,8 @@ import dataclasses
 import pytest
 
 from decentralized.ledger.payment.amounts import MAX_WEIGHT
-from decentralized.ledger.payment.payout import Leaf, Payout, commitment, run_id
+from decentralized.ledger.payment.payout import Payout, commitment, run_id
+from decentralized.ledger.payment.payout_list import Leaf
 from tests.ledger.ledger_game import (
     BOND,
     BUDGET,

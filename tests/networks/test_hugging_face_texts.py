@@ -9,7 +9,7 @@ import torch
 import decentralized as dl
 from decentralized import main
 from decentralized.networks import load_model
-from decentralized.networks.architectures.hugging_face import read_text_ends
+from decentralized.networks.architectures.hub_settings import read_text_ends
 from decentralized.networks.lora import add_lora
 from tests.command import refused
 

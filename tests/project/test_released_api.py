@@ -142,7 +142,7 @@ def arguments_of(text: str) -> dict[str, tuple[int | None, str | None]]:
 
 def test_what_a_program_registers_is_given_what_it_was():
     """Functions as programs wrote them, which take all that they were offered."""
-    from decentralized.communication.topology import metropolis_hastings
+    from decentralized.communication.mixing_weights import metropolis_hastings
     from decentralized.data.core.arrays import Arrays
     from decentralized.data.tasks.classification import Classification
     from decentralized.networks import load_model

@@ -10,7 +10,8 @@ from decentralized.utils.errors import UsageError
 from decentralized.utils.significance import Difference, correct_by_holm, estimate_detectable, subtract_seeds
 from decentralized.utils.stored.run_result import Metric
 from decentralized.visualization.drawing.panel_grid import rename_curves
-from decentralized.visualization.experiment_table import format_table, read_settings
+from decentralized.visualization.experiment_results import read_settings
+from decentralized.visualization.experiment_table import format_table
 
 
 def make_stage(method, value, selection=None, share=0.6):

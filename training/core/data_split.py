@@ -19,7 +19,6 @@ from decentralized.data.checked.checked_reading import read_with_checks
 from decentralized.data.core.file_search import listed
 from decentralized.data.core.given_form import Unscaled
 from decentralized.data.core.holdout import subset, validation_split
-from decentralized.data.core.legacy import first_subset
 from decentralized.data.corrections.corrected_data import apply_corrections, remove_left_out
 from decentralized.data.corrections.correction_file import read_corrections
 from decentralized.data.corrections.matching import Corrections, match_corrections
@@ -44,7 +43,6 @@ from decentralized.utils.process.command import compute_once
 from decentralized.utils.process.progress import say_once
 from decentralized.utils.random import derive_seed
 from decentralized.utils.registry import NETWORKS, get_reader_name
-from decentralized.utils.stored.formats import Rules
 from decentralized.utils.wording import count_noun
 
 C = TypeVar("C", bound=Config)
@@ -73,12 +71,10 @@ class DataSplit:
 def load_data(config: Config, **more: Any) -> Dataset:
     """Return the data set that the configuration names, with ``more`` options of its reader. A command reads it once,
     however many runs it builds."""
-    name, rules = config.dataset_name, config.rules_in_force
-    options = {**select_group(config, ReaderFlags), "seconds": config.sound_seconds, "rules": rules, **more}
-    if name in ("imagefolder", "audiofolder") and not rules.has_labels_as_values:
-        options["label_column"] = None
+    name = config.dataset_name
+    options = {**select_group(config, ReaderFlags), "seconds": config.sound_seconds, **more}
     if get_reader_name(name) == "text":
-        options |= {"language": is_language_run(config), "tokenizer": rules_of(config.tokenizer, rules)}
+        options |= {"language": models_language(config.model), "tokenizer": rules_of(config.tokenizer)}
     if (start := find_start(config)) is not None:
         options |= choose_read_options(config, start)
     if options["image_size"] and is_enlarged_by_network(config):
@@ -90,17 +86,6 @@ def load_data(config: Config, **more: Any) -> Dataset:
         options["unscaled"] = Unscaled(takes_any_shape, getattr(torch, config.dtype))
     read = partial(read_checked_data if config.checked_labels else read_data, config, options)
     return compute_once("data set", (name, config.dataset_path, options, config.checked_labels), read)
-
-
-def is_language_run(config: Config) -> bool:
-    """Return whether a run on texts models their language. A network of the hub that starts from the weights of an
-    earlier run is built by the rules of that run."""
-    rules = config.rules_in_force
-    start = find_start(config)
-    if start is not None and start.blueprint.get("model", "").startswith("hf:"):
-        rules = Rules(start.blueprint["rules"])
-    rules = max(rules, Rules.before("has_decoders_as_encoders"))  # older formats read texts alike
-    return models_language(config.model, rules)
 
 
 def read_data(config: Config, options: dict[str, Any]) -> Dataset:
@@ -120,8 +105,7 @@ def split_ids(config: Config, dataset: Dataset) -> tuple[Tensor, Tensor]:
     train_ids, val_ids = validation_split(dataset, config.val_fraction, derive_seed(config.seed, "split"))
     if config.max_train is not None:
         strata_n = dataset.task.strata(dataset.targets_n)
-        draw = subset if config.rules_in_force.has_exact_subset else first_subset
-        train_ids = train_ids[draw(strata_n[train_ids], config.max_train, derive_seed(config.seed, "subset"))]
+        train_ids = train_ids[subset(strata_n[train_ids], config.max_train, derive_seed(config.seed, "subset"))]
     return train_ids, val_ids
 
 
@@ -179,8 +163,7 @@ def split_data(config: Config) -> DataSplit:
     """Load the data, hold out the validation samples, and split the others over the workers."""
     dataset = load_data(config)
     train_ids, val_ids = split_ids(config, dataset)
-    if config.rules_in_force.has_refused_constants:
-        check_inputs_differ(dataset, train_ids)
+    check_inputs_differ(dataset, train_ids)
     owner_n = None if dataset.owners is None else dataset.owners.owner_n[train_ids].numpy()
     options = select_group(config, ShardFlags) | {"min_shard": max(1, config.min_shard)}  # nobody trains on nothing
     if config.partition_kind != "preference":

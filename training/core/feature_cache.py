@@ -33,7 +33,6 @@ def make_cache_key(
     parts: Mapping[str, Samples],
     device: torch.device,
     is_unpadded: bool = False,
-    has_lone_long_texts: bool = False,
     is_mixed: bool = False,
 ) -> str:
     """Return the key of the features that a network computes of these samples. Devices round differently, so each kind
@@ -44,7 +43,7 @@ def make_cache_key(
     layers = re.sub(r" at 0x[0-9a-fA-F]+", "", repr(body))  # addresses differ from process to process
     facts = [digest_tensors(tensors), layers, device.type]
     if is_unpadded:
-        facts.append("unpadded, long texts alone" if has_lone_long_texts else "unpadded")
+        facts.append("unpadded, long texts alone")
     if is_mixed:
         facts.append("bfloat16")
     return digest_json(facts)

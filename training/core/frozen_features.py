@@ -31,7 +31,6 @@ from decentralized.utils.errors import UsageError, in_short
 from decentralized.utils.process.devices import mix_precision
 from decentralized.utils.process.machine import cores, memory
 from decentralized.utils.process.progress import bar
-from decentralized.utils.stored.formats import FORMAT, Rules
 from decentralized.workers.parallel import distributed
 
 BATCH = 32  # samples whose features are computed at once, at most
@@ -50,7 +49,6 @@ class FrozenNetwork:
     device: where features are computed. The network and the samples stay on the CPU.
     is_one_by_one: each sample passes through the network alone, so that no other can change a bit of its features
     padding: the token that is cut from the end of each text; None where samples keep their shape
-    has_lone_long_texts: a text goes alone from 64 tokens on; up to format 13, from 144 on
     is_mixed: it computes in bfloat16 (``--amp``)
     """
 
@@ -62,7 +60,6 @@ class FrozenNetwork:
     device: torch.device = CPU
     is_one_by_one: bool = False
     padding: int | None = None
-    has_lone_long_texts: bool = False
     is_mixed: bool = False
 
     def split_batches(self, samples: Samples, ids_m: Tensor) -> list[Tensor]:
@@ -76,7 +73,7 @@ class FrozenNetwork:
         return batches
 
     def _choose_batch_size(self, length: int) -> int:
-        return min(choose_batch_size(length, self.has_lone_long_texts), BATCH) if self.device == CPU else BATCH
+        return min(choose_batch_size(length), BATCH) if self.device == CPU else BATCH
 
     def compute_features(self, samples: Samples, ids_m: Tensor, threads: int = 1) -> Iterator[Tensor]:
         """Yield the features [b, F] of each batch of :meth:`split_batches`, in float32 on the CPU.
@@ -141,7 +138,6 @@ def freeze_network(
     threads: int,
     quiet: bool,
     device: torch.device | None = None,
-    rules: int = FORMAT,
     measure: Callable[[Tensor], tuple[Tensor, Tensor]] | None = None,
     is_mixed: bool = False,
 ) -> tuple[FrozenNetwork, FeatureSamples, FeatureSamples]:
@@ -154,11 +150,9 @@ def freeze_network(
         samples = dataclasses.replace(samples, augmentation="none")
     frozen, parts = cut_network(model, samples), {"train": samples, "test": test_samples}
     frozen.is_mixed = is_mixed
-    if device is not None and device.type == "cuda" and Rules(rules).has_published_use:
+    if device is not None and device.type == "cuda":
         frozen.device = device
-    if Rules(rules).has_unpadded_texts:
-        frozen.padding = find_ignored_padding(frozen.body, samples.shape[-1])
-        frozen.has_lone_long_texts = Rules(rules).has_lone_long_texts
+    frozen.padding = find_ignored_padding(frozen.body, samples.shape[-1])
     if distributed.started():  # the processes of a machine share its cores
         threads = min(threads, max(1, cores() // int(os.environ.get("LOCAL_WORLD_SIZE", "1"))))
     wanted = {"train": used_ids, "test": torch.arange(len(test_samples.targets_n))}
@@ -215,7 +209,7 @@ def collect_features(
     if 4 * count * F > SHARE_OF_MEMORY * memory():
         raise UsageError(f"{F:,} features of {count:,} samples do not fit into the memory: use a smaller network.")
     is_unpadded = frozen.padding is not None
-    key = make_cache_key(frozen.body, parts, frozen.device, is_unpadded, frozen.has_lone_long_texts, frozen.is_mixed)
+    key = make_cache_key(frozen.body, parts, frozen.device, is_unpadded, frozen.is_mixed)
     distributed.check_same_on_all_ranks({"frozen": key}, "frozen parts of the network")
     is_kept = distributed.rank() == 0
     features = read_features(key, probes_pF) if is_kept else None

@@ -31,7 +31,6 @@ from decentralized.utils.errors import UsageError
 from decentralized.utils.process.machine import cores
 from decentralized.utils.process.progress import say_once
 from decentralized.utils.registry import NETWORKS, load
-from decentralized.utils.stored.formats import FORMAT
 
 SMALLEST_SIDE = 100  # smaller images are enlarged to about this; 224 pixels would cost five times as much
 LARGEST_SIDE = 224
@@ -128,7 +127,7 @@ def digest_network(name: str) -> str:
 def open_hub_network(name: str) -> Any:
     """Return the function that builds a network of transformers. Refuse one that is not for images."""
     build = load(NETWORKS, name, "model")
-    if build.find_kind(FORMAT) != "images":
+    if getattr(build, "takes", "") == "texts":
         raise UsageError(f"{name} is not a network for images: choose one, such as hf:facebook/dinov2-small.")
     return build
 

@@ -30,7 +30,6 @@ from decentralized.utils.config.origins import is_preset
 from decentralized.utils.errors import UsageError
 from decentralized.utils.random import derive_seed
 from decentralized.utils.scheduler import learning_rate
-from decentralized.utils.stored.formats import Rules
 from decentralized.workers.engines.engine import Engine
 from decentralized.workers.optimizers import Adam, Optimizer
 from decentralized.workers.parallel import distributed
@@ -52,20 +51,17 @@ class Execution:
     engine: str
     threads: int
     channels_last: bool
-    batch_parts: int = 1  # runs of older versions do not record it
-    rules: Rules = Rules(2)  # nor this: the format whose rules the run follows
+    batch_parts: int = 1
 
     def __post_init__(self) -> None:
         kinds = {"device": str, "engine": str, "threads": int, "channels_last": bool, "batch_parts": int}
         odd = [name for name, kind in kinds.items() if type(getattr(self, name)) is not kind]
-        if odd or type(self.rules) not in (int, Rules) or min(self.threads, self.batch_parts) < 1:
+        if odd or min(self.threads, self.batch_parts) < 1:
             raise TypeError(f"no execution: {vars(self)}")  # of a damaged record
-        object.__setattr__(self, "rules", Rules(self.rules))
 
     def to_json(self) -> dict[str, Any]:
-        """As records and digests have it: what older versions did not know is left out where it is as it was then."""
-        values = {**vars(self), "rules": int(self.rules)}
-        return {name: value for name, value in values.items() if (name, value) != ("rules", 2)}
+        """Return it as records and digests have it."""
+        return dict(vars(self))
 
 
 @dataclass
@@ -110,11 +106,6 @@ class Job:
     published: dict[str, Any] | None = None
     corrections: Corrections | None = None
 
-    @property
-    def seed_of_folds(self) -> int | None:
-        """Return the seed that divides the validation samples for the refit and the test of harm (``draw_folds``)."""
-        return self.config.seed if self.execution.rules.has_drawn_folds else None
-
     def once(self, name: str, compute: Callable[[], T]) -> T:
         """Return ``compute()``, cached under ``name``. Algorithms use this for what they derive from the configuration.
         """
@@ -128,11 +119,6 @@ class Job:
         if self.objective == "loss":
             return self.samples
         return dataclasses.replace(self.samples, task=self.samples.task.judge_by(self.objective))
-
-    @property
-    def judges(self) -> Samples:
-        """Return ``objective_samples``, under its released name."""
-        return self.objective_samples
 
     @cached_property
     def byzantine(self) -> Byzantine | None:
@@ -228,8 +214,7 @@ class Job:
     @property
     def step_weights_N(self) -> list[float]:
         """Return the weights of the workers where their steps have to take them, because Adam would cancel them."""
-        is_needed = isinstance(self.optimizer, Adam) and self.execution.rules.has_weighted_owners
-        return self.worker_weights_N if is_needed else []
+        return self.worker_weights_N if isinstance(self.optimizer, Adam) else []
 
     @cached_property
     def sample_weights_n(self) -> Tensor:

@@ -22,7 +22,8 @@ from decentralized.utils.config.fields import marked, read_type_hints
 from decentralized.utils.config.from_record import file_digests
 from decentralized.utils.digest import digest_json, digest_tensors
 from decentralized.utils.errors import UsageError, name_flag
-from decentralized.utils.stored.run_files import read_json
+from decentralized.utils.process.progress import say_once
+from decentralized.utils.stored.upgrade import is_older, read_run_config
 from decentralized.utils.user_code import is_own, short
 
 Identity = dict[str, Any]
@@ -64,13 +65,13 @@ def list_changed_settings(config: Config) -> dict[str, Any]:
     return {k: v for k, v in values.items() if v != default[k] and k not in files}
 
 
-def check_replay(config: Config, data: Mapping[str, Any]) -> None:
+def check_repeated_data(config: Config, data: Mapping[str, Any]) -> None:
     """Raises :class:`UsageError` where ``--config`` replays a run whose data were others (``data``: the fingerprint of
     those that are here), and no flag asks for other data, or the record names samples by their ids. Warns where a flag
     does."""
     if config.config is None:
         return
-    record = read_json(config.config)
+    record = read_run_config(config.config)
     try:
         what = data_differences(record["identity"]["data"], dict(data))
         then, asked = Config().to_json() | record["config"], config.to_json()  # older records lack newer flags
@@ -85,6 +86,19 @@ def check_replay(config: Config, data: Mapping[str, Any]) -> None:
     ids = [name_flag(k) for k in BY_IDS if k in now and now[k] == recorded_files.get(k)]
     if ids:
         raise UsageError(f"{text}, so {' and '.join(ids)} would select other samples: restore the old files.")
-    if not others:
+    if not others and not is_older(record):
         raise UsageError(f"{text}: restore the old files, or set the flags without --config.")
-    warnings.warn(f"{text}: the results will not be those of the recorded run", stacklevel=2)
+    if others:
+        warnings.warn(f"{text}: the results will not be those of the recorded run", stacklevel=2)
+
+
+def announce_older_record(config: Config) -> None:
+    """Say that a new run takes only the settings of an older one. Refuse a pruning whose samples are not recorded."""
+    if config.config is None or not is_older(record := read_run_config(config.config)):
+        return
+    if record.get("pruning", {}).get("ratio", 1) < 1 and not config.keep_samples:
+        raise UsageError(f"--config {config.config} does not name its kept samples: train its stage 1, and prune that.")
+    say_once(
+        f"--config {config.config} is of format {record['format']}: this version reads the data and trains in its own "
+        "way, so the results may differ"
+    )

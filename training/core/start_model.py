@@ -41,14 +41,12 @@ NUMBERED = re.compile(r"(?:LABEL_)?(\d+)")  # how classes are called that have n
 
 def find_start(config: Config) -> Meaning | None:
     """Return the meaning of the weights that a run starts from; None where they have none."""
-    if not config.rules_in_force.has_kept_meaning:
-        return None
     return find_meaning_of_weights(config) or getattr(NETWORKS.get(config.model), "meaning", None)
 
 
 def find_meaning_of_weights(config: Config) -> Meaning | None:
     """Return the meaning of ``--weights``: of the model file of a run, or the ``state_dict`` of ``run.model``."""
-    if not config.weights or not config.rules_in_force.has_kept_meaning:
+    if not config.weights:
         return None
     return read_meaning_of_file(Path(config.weights))
 

@@ -41,9 +41,9 @@ def measure_lengths(tokens_mT: Tensor, padding: int) -> Tensor:
     return (place_T * (tokens_mT != padding)).amax(1).clamp(min=1)
 
 
-def choose_batch_size(length: int, has_lone_long_texts: bool = False) -> int:
+def choose_batch_size(length: int) -> int:
     """Return how many texts of this length a CPU computes at once. A long text goes alone."""
-    if has_lone_long_texts and length >= LONG_TEXT:
+    if length >= LONG_TEXT:
         return 1
     groups = round(TOKENS_IN_BATCH / (TEXTS_IN_GROUP * length))
     return max(1, TEXTS_IN_GROUP * groups)

@@ -8,7 +8,6 @@ from typing import Any
 from decentralized.data.columns.description import name_parts
 from decentralized.data.readers.image_files import PICTURE_FORMATS, Reading
 from decentralized.data.readers.tokens import Tokenizer
-from decentralized.data.tables.cell_values import MISSING
 from decentralized.data.tables.notation import UNKNOWN
 from decentralized.training.prediction.trained_model import TrainedModel
 
@@ -45,7 +44,7 @@ def describe_inputs(trained: TrainedModel) -> dict[str, Any]:
         rules = reading["tokenizer"]
         return {"context": shape[0], "fill_token": Tokenizer(rules).size - 1, "tokenizer": rules}
     if "columns" in reading:
-        missing = sorted(UNKNOWN | {""} if reading.get("is_described") else MISSING)
+        missing = sorted(UNKNOWN | {""})
         cells = {"categories": "lower case", "missing": missing} if reading.get("kind") == "table" else {}
         return {"features": reading.get("given") or name_features(reading, shape[1]), **cells}
     return {key: reading[key] for key in ("sample_rate", "seconds") if key in reading}

@@ -2,7 +2,7 @@
 
     sample_record.py        begin here: the record of what is wrong with each sample, and the rules that decide
     label_check.py          which rule judges a run
-    record_store.py         the record's loader and cache; legacy.py: older caches, and the check up to format 12
+    record_store.py         the record's loader and cache
     checked_run.py          the samples of a run, and its models at a few moments of the training
     model_outputs.py        the outputs of these models for all labelled samples
     memorization.py         the same without what a training sample has taught the models about itself

@@ -24,7 +24,6 @@ from decentralized.training.scoring.score_cache import locate_folds
 from decentralized.training.scoring.stage1 import FinishedRun
 from decentralized.training.storage import checkpoint
 from decentralized.training.storage.kept_models import choose_rounds, read_model
-from decentralized.training.storage.legacy import rename_first_tensors
 from decentralized.utils.process.progress import bar
 from decentralized.utils.registry import DEEP_METHOD
 from decentralized.workers.worker_vision import Fleet
@@ -72,9 +71,9 @@ class CheckedRun:
         return models_RD
 
 
-def prepare_check(run: FinishedRun, is_quick: bool = False) -> CheckedRun:
-    """Return what the check needs of a simulated run. ``is_quick``: only every third model judges, up to the last."""
-    rounds = sorted(choose_rounds(run.summary["rounds"])[::-3]) if is_quick else choose_judging_rounds(run)
+def prepare_check(run: FinishedRun) -> CheckedRun:
+    """Return what the check needs of a simulated run."""
+    rounds = choose_judging_rounds(run)
     read_models, read_last = partial(find_models, run, rounds), partial(find_models, run, rounds[-1:])
     return CheckedRun(
         run.job,
@@ -102,7 +101,7 @@ def has_brief_check(run: FinishedRun) -> bool:
     job = run.job
     is_frozen = isinstance(job.samples, FeatureSamples)  # the models read stored features, which costs little
     is_short = get_asked_epochs(run.summary) <= SHORT_TRAINING and load_protocol(job.config).has_steps
-    return job.execution.rules.has_brief_label_check and has_photographs(job) and is_short and not is_frozen
+    return has_photographs(job) and is_short and not is_frozen
 
 
 def choose_judging_rounds(run: FinishedRun) -> list[int]:
@@ -114,7 +113,7 @@ def choose_judging_rounds(run: FinishedRun) -> list[int]:
         return sorted({math.ceil(last / 4), last})  # choose_rounds has both, so their models are kept
     rounds = choose_rounds(run.summary["rounds"])
     is_costly = is_large_run(job) and get_asked_epochs(run.summary) <= SHORT_TRAINING
-    if is_costly and job.dataset.checks is None and job.execution.rules.has_three_judging_models:
+    if is_costly and job.dataset.checks is None:
         return sorted(rounds[::-2][:3])
     return rounds
 
@@ -138,7 +137,7 @@ def find_models(run: FinishedRun, rounds: list[int]) -> Iterator[Tensor]:
                     break
             yield select_models(job, fleet)
     final = run.read_final()
-    checkpoint.restore(fleet, rename_first_tensors(final.tensors))
+    checkpoint.restore(fleet, final.tensors)
     fleet.isolated = set(final.state.get("isolated", ()))
     yield select_models(job, fleet)
 

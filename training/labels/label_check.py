@@ -14,7 +14,6 @@ import torch
 from scipy.special import softmax
 
 from decentralized.data.tasks.task import Task
-from decentralized.former_names import forward_names
 from decentralized.training.core.new_labels import KINDS, view_labels
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.labels import model_outputs
@@ -43,9 +42,9 @@ FEWEST_IN_TEAM = 10  # of an owner, where the other owners tell how good the mod
 
 
 @count_time(CHOOSING)
-def check_labels(run: FinishedRun, has_test: bool = True, is_quick: bool = False) -> SampleRecord:
-    """Judge every label of a simulated run. ``is_quick``: by three of its models instead of eight."""
-    return make_check(prepare_check(run, is_quick), partial(judge_labels, has_test=has_test))
+def check_labels(run: FinishedRun, has_test: bool = True) -> SampleRecord:
+    """Judge every label of a simulated run."""
+    return make_check(prepare_check(run), partial(judge_labels, has_test=has_test))
 
 
 def make_check(run: CheckedRun, give_verdicts: Callable[[CheckedRun], SampleRecord]) -> SampleRecord:
@@ -66,7 +65,7 @@ def judge_labels(run: CheckedRun, has_test: bool = True) -> SampleRecord:
         return judge_briefly(run, has_test)
     # Such an owner needs all its held-out samples to measure what its model has memorized.
     is_small_owner = run.owner is not None and job.dataset.checks is None and not run.is_of_judge
-    if has_test and job.execution.rules.has_one_label_check and not is_small_owner:
+    if has_test and not is_small_owner:
         return judge_in_two_fits(run)[1]
     return judge_together(run, has_test)
 
@@ -142,7 +141,7 @@ def judge_together(
             return judge_briefly(run, False, outputs_SmC).judgement
         return judge_by_outputs(list_samples(run, has_test=False), Rule.NOISE_RATES, outputs_SmC).judgement
 
-    needs_evidence = rule == Rule.ESTIMATED_MISTAKES and job.execution.rules.has_guarded_correction
+    needs_evidence = rule == Rule.ESTIMATED_MISTAKES
     second_check = judge_unchecked if needs_evidence else None
     judgement, counts = judge_by_checked(run, outputs_SmC, record.labels_m, find_trained(record), second_check)
     record = dataclasses.replace(record, judgement=judgement, wrong_counts=counts, has_check=True)
@@ -215,9 +214,7 @@ def judge_by_outputs(record: SampleRecord, rule: Rule, outputs_SmC: np.ndarray) 
         scene_m = model_outputs.list_repeats(run)
         judge_one_class = partial(
             judge_classes,
-            has_batches=job.execution.rules.has_misfiled_labels,
             others=run.others,
-            has_quick_calibration=job.execution.rules.has_quick_calibration,
             scene_m=None if scene_m is None else scene_m[: len(labels_m)],
         )
         judge = judge_one_class if data.task.one_class else judge_findings
@@ -238,9 +235,7 @@ def apply_exceptions(record: SampleRecord, judgement: Judgement, rule: Rule, out
     for batch in judgement.batches:
         if batch.is_clear:
             rule_m[batch.places_k] = Rule.MISFILED_BATCH
-    conflicts = []
-    if job.execution.rules.has_misfiled_labels:
-        conflicts = find_conflicts(model_outputs.read_copy_groups(job, has_test, is_exact=True), labels_m, data.task)
+    conflicts = find_conflicts(model_outputs.read_copy_groups(job, has_test, is_exact=True), labels_m, data.task)
     if conflicts and data.task.one_class:
         judgement = settle_conflicts(judgement, conflicts, labels_m)
         rule_m[np.concatenate(conflicts)] = Rule.EQUAL_SAMPLES
@@ -310,6 +305,3 @@ def restore_unit(judgement: Judgement, task: Task, targets_m: torch.Tensor) -> J
     is_changed_mC = judgement.suggested_m != task.encoded(targets_m)[:, 0].numpy()
     suggested_mC = task.predicted(torch.from_numpy(judgement.suggested_m)).float().numpy()
     return dataclasses.replace(judgement, suggested_m=np.where(is_changed_mC, suggested_mC, targets_m[:, 0].numpy()))
-
-
-forward_names(__name__)

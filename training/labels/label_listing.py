@@ -274,7 +274,7 @@ def describe_spared(job: Job) -> str:
 def describe_refuted(record: SampleRecord) -> str:
     """Return which classes are corrected although no checked validation sample has them. A rare one may be real."""
     job = record.run.job
-    if not (can_refit(job) and job.execution.rules.has_spared_classes):
+    if not can_refit(job):
         return ""
     absent = np.setdiff1d(record.labels_m[record.judgement.is_wrong_m], record.labels_m[record.part_m == VAL])
     if not len(absent):

@@ -316,15 +316,14 @@ def judge_classes(
     rows_mF: np.ndarray | None = None,
     has_batches: bool = True,
     others: OtherOwners | None = None,
-    has_quick_calibration: bool = True,
     scene_m: np.ndarray | None = None,
 ) -> Judgement:
     """Judge labels by the logits of S states of a training. ``rows_mF``: the inputs, where they are rows of a table.
     ``has_batches``: misfiled batches are looked for, and pairs of classes get their own rates more readily.
-    ``others``: where these are the samples of one owner in a team. ``has_quick_calibration``: of many classes.
+    ``others``: where these are the samples of one owner in a team.
     ``scene_m``: the groups of similar images."""
     _, m, C = outputs_SmC.shape
-    kind = QuickCalibration if has_quick_calibration and C > MANY_CLASSES else Calibration
+    kind = QuickCalibration if C > MANY_CLASSES else Calibration
     is_label_mC = labels_m[:, None] == np.arange(C)
     centred_SmC = outputs_SmC - outputs_SmC.mean(2, keepdims=True)
     predict = partial(softmax, axis=1)

@@ -22,6 +22,7 @@ from decentralized.training.labels.related_samples import Related, load_related,
 from decentralized.training.labels.ridge_twins import join_groups, leave_twins_out
 from decentralized.training.protocols import load_protocol, ridge
 from decentralized.training.protocols.ridge import Ridge, Solution, Sums
+from decentralized.training.protocols.ridge_penalty import PENALTIES
 from decentralized.training.scoring.stage1 import has_rows
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.machine import memory
@@ -68,13 +69,13 @@ def is_left_out(run: CheckedRun) -> bool:
 
 def find_scenes(run: CheckedRun) -> Related | None:
     """Return the similar images of a run, if its check leaves them out together."""
-    has_scenes = is_left_out(run) and run.job.dataset.pictures and run.job.execution.rules.has_related_groups
+    has_scenes = is_left_out(run) and run.job.dataset.pictures
     return load_related(run.job) if has_scenes else None
 
 
 def list_repeats(run: CheckedRun) -> np.ndarray | None:
     """Return the groups [m] whose samples repeat each other's mistakes: scenes, or the many groups of a table."""
-    if not is_left_out(run) or not run.job.execution.rules.has_related_groups:
+    if not is_left_out(run):
         return None
     related = load_related(run.job)
     if run.job.dataset.pictures:
@@ -133,11 +134,10 @@ def solve_leaving_out(
     factor_m = torch.ones(len(group_m)) if trust_m is None else torch.from_numpy(trust_m)
     merged_mF = None
     has_named_groups = False
-    if job.execution.rules.has_related_groups:
-        related = load_related(job)
-        group_m, has_named_groups = join_groups(group_m, related.group_m[: len(group_m)]), related.has_named_groups
-        if job.dataset.pictures:
-            merged_mF, factor_m = merge_frames(job, factor_m.double())
+    related = load_related(job)
+    group_m, has_named_groups = join_groups(group_m, related.group_m[: len(group_m)]), related.has_named_groups
+    if job.dataset.pictures:
+        merged_mF, factor_m = merge_frames(job, factor_m.double())
 
     def read_pieces() -> Iterator[tuple[Tensor, Tensor, Tensor]]:
         done = 0
@@ -170,8 +170,7 @@ def solve_leaving_out(
             outputs.append(targets_bC - residuals_bC / (1 - leverage_b[:, None]).clamp(min=1e-12))
             leverages.append(leverage_b)
         outputs_mC = torch.cat(outputs)
-        if job.execution.rules.has_ridge_for_copies:
-            leave_twins_out(outputs_mC, read_pieces(), torch.cat(leverages), group_m, solution, moments, inverse_FF)
+        leave_twins_out(outputs_mC, read_pieces(), torch.cat(leverages), group_m, solution, moments, inverse_FF)
         return outputs_mC
 
     def measure_error(outputs_mC: Tensor) -> float:
@@ -181,11 +180,11 @@ def solve_leaving_out(
     solution = ridge.solve_ridge(sums, 1, penalty_rule=ridge.find_penalty_rule(job))
     outputs_mC = leave_out(solution)
     # That penalty suits further rows of the same groups. It rises as long as that helps on groups that are left out.
-    while has_named_groups and solution.penalty < ridge.PENALTIES[-1]:
+    while has_named_groups and solution.penalty < PENALTIES[-1]:
         stronger = ridge.solve_ridge(sums, 1, penalty=PENALTY_STEP * max(solution.penalty, SMALL_PENALTY))
         stronger_mC = leave_out(stronger)
         if measure_error(stronger_mC) >= measure_error(outputs_mC):
             break
         solution, outputs_mC = stronger, stronger_mC
-    scale = ridge.choose_scale(solution, job.execution.rules) if task.one_class else 1.0
+    scale = ridge.choose_scale(solution) if task.one_class else 1.0
     return outputs_mC * scale, torch.column_stack([solution.weight_CF, solution.bias_C]) * scale

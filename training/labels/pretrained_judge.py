@@ -45,7 +45,6 @@ from decentralized.training.labels.refit.checked_judgement import (
 )
 from decentralized.training.labels.related_samples import count_seen_tests, load_related
 from decentralized.training.labels.sample_record import TEST, VAL, JudgeResult, Rule, SampleRecord
-from decentralized.utils.stored.formats import Rules
 from decentralized.utils.stored.stopwatch import CHOOSING, count_time
 from decentralized.workers.evaluation import compute_outputs
 
@@ -101,13 +100,13 @@ def check_with_features(run: CheckedRun, name: str, features_mF: Tensor) -> Samp
     if is_blind:
         record = replace(unjudged, judgement=withhold_verdicts(record), margin_m=record.margin_m)
     record = replace(record, run=run, has_check=True, seen_tests=count_seen_tests(judge.job))
-    vouching = 0 if job.execution.rules.has_related_groups else int(load_related(judge.job).is_close_m[:n].sum())
+    vouching = 0
     result = measure_judge(record, name, logits_mC.argmax(1).numpy())
     return replace(record, judge=result._replace(is_blind=is_blind, vouching=vouching))
 
 
 def replace_inputs(run: CheckedRun, features_mF: Tensor) -> CheckedRun:
-    """Return the run with features for its images. It follows format 16 at least, the first with a judge."""
+    """Return the run with features for its images."""
     job, data = run.job, run.job.dataset
     ids = torch.cat([job.train_ids, job.val_ids])
     by_id = features_mF.new_zeros(len(data.targets_n), features_mF.shape[1])
@@ -116,8 +115,7 @@ def replace_inputs(run: CheckedRun, features_mF: Tensor) -> CheckedRun:
         FeatureSamples(features, labels, torch.zeros(1), torch.ones(1), task=data.task)
         for features, labels in ((by_id, data.targets_n), (features_mF[len(ids) :], data.test_targets_m))
     )
-    execution = replace(job.execution, rules=max(job.execution.rules, Rules.before("has_related_groups")))
-    job = replace(job, samples=samples, test_samples=test_samples, execution=execution, _kept={})
+    job = replace(job, samples=samples, test_samples=test_samples, _kept={})
     return replace(run, job=job, is_of_judge=True, is_brief=False)
 
 

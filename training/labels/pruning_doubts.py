@@ -1,6 +1,6 @@
-"""Derive what selections need of the record: the wrong labels, those next in line, and the memorized samples.
+"""Derive what selections need of the record: the wrong labels and the memorized samples.
 
-Legend: n samples of the data set, m rows of the record, k of them, N workers.
+Legend: n samples of the data set, m rows of the record, k of them.
 """
 
 from __future__ import annotations
@@ -10,18 +10,13 @@ from dataclasses import replace
 from pathlib import Path
 
 import numpy as np
-import pandas as pd
 import torch
 
-from decentralized.former_names import forward_names
 from decentralized.training.labels.equal_samples import find_conflicts
 from decentralized.training.labels.record_store import load_record, name_judge_suffix
-from decentralized.training.labels.sample_record import TEST, SampleRecord
+from decentralized.training.labels.sample_record import TEST
 from decentralized.training.scoring.stage1 import Stage1
 from decentralized.utils.stored.tensor_files import load_tensor
-
-MANY_WRONG = 0.2  # the estimated share of wrong labels from which further samples are suspected
-UNDERCOUNT = 1.25  # a worker's suspects over its estimated number of wrong labels
 
 
 def suspect_labels(stage1: Stage1) -> np.ndarray:
@@ -35,13 +30,6 @@ def suspect_labels(stage1: Stage1) -> np.ndarray:
     order_m = replace(record, conflicts=tuple(conflicts)).order_m
     is_suspect_m = record.judgement.is_wrong_m & record.is_train_m
     return rank_suspects(stage1, record.ids_m[order_m[is_suspect_m[order_m]]])
-
-
-def suspect_further_labels(stage1: Stage1) -> np.ndarray:
-    """Return the same for the samples of :func:`list_further_suspects`."""
-    record = load_record(stage1, is_pruning=True)
-    ids_k = list_further_suspects(record) if stage1.job.execution.rules.has_further_suspects else np.zeros(0, int)
-    return record.old_doubts.get("further_n", rank_suspects(stage1, ids_k))
 
 
 def rank_suspects(stage1: Stage1, ids_k: np.ndarray) -> np.ndarray:
@@ -61,32 +49,10 @@ def find_memorized(stage1: Stage1) -> np.ndarray:
     """Return which of the contradicted labels [n] seem right, and are predicted by the final model."""
     record = load_record(stage1, is_pruning=True)
     is_fitted_n = ~record.is_wrong_n & (record.margin_n > 0)
-    return find_contradicted(stage1) & record.old_doubts.get("is_memorized_n", is_fitted_n)
+    return find_contradicted(stage1) & is_fitted_n
 
 
 def load_choice(stage1: Stage1, path: Path, name: str, compute: Callable[[], torch.Tensor]) -> torch.Tensor:
     """Return a tensor that follows from the label check. It is stored only if that check has worked."""
     path = path.with_stem(path.stem + name_judge_suffix(stage1))
     return compute() if load_record(stage1, is_pruning=True).failure else load_tensor(path, name, compute)
-
-
-def list_further_suspects(check: SampleRecord) -> np.ndarray:
-    """Return the ids of the samples that follow those called wrong, most suspicious first.
-
-    There are some only where many labels are wrong. The model is then weak, and the check misses a third or more."""
-    judgement, is_train_m = check.judgement, check.is_train_m
-    if check.margin_m is None or judgement.expected_m[is_train_m].mean() < MANY_WRONG:
-        return np.zeros(0, int)
-    # A positive margin says little, since the label may be memorized.
-    places = np.lexsort((-judgement.expected_m, np.minimum(check.margin_m, 0)))
-    is_open_m = is_train_m & ~judgement.is_wrong_m & ~np.isin(check.labels_m, judgement.unknown)
-    places = places[is_open_m[places]]
-
-    missed_m = UNDERCOUNT * judgement.expected_m - judgement.is_wrong_m
-    counts_N = np.bincount(check.worker_m[is_train_m], missed_m[is_train_m]).round()
-    workers = check.worker_m[places]
-    ranks = pd.Series(workers).groupby(workers).cumcount().to_numpy()
-    return check.ids_m[places[ranks < counts_N[workers]]]
-
-
-forward_names(__name__)

@@ -17,8 +17,6 @@ import numpy as np
 import torch
 
 from decentralized.attribution.harm import Harm
-from decentralized.former_names import forward_names
-from decentralized.training.labels import legacy
 from decentralized.training.labels.checked_run import prepare_check
 from decentralized.training.labels.label_check import add_test_verdicts, check_labels, list_samples
 from decentralized.training.labels.label_listing import describe_counts, describe_rules
@@ -41,12 +39,9 @@ Parts = dict[str, dict[str, Any]]  # the fields of each part: arrays, or what JS
 
 def load_record(run: FinishedRun, is_pruning: bool = False) -> SampleRecord:
     """Return the record with its label check. If that fails, only a pruning goes on: its record has a ``failure``."""
-    record = read_record(run, has_old_check=is_pruning)
+    record = read_record(run)
     if name := run.config.check_with:
         return report_counts(record) if record.has_check else store_check(run, check_with_network(record.run, name))
-    has_one_check = run.job.execution.rules.has_one_label_check
-    if not has_one_check and not is_pruning:
-        return replace(check_labels(run), harm=record.harm, removals=record.removals)
     failures: list[str] = run.job.once("failed label checks", list)  # not stored: the next command may have more memory
     if is_pruning and failures:
         return replace(record, failure=failures[0])
@@ -55,10 +50,8 @@ def load_record(run: FinishedRun, is_pruning: bool = False) -> SampleRecord:
     try:
         if record.has_check:
             check = add_test_verdicts(record)
-        elif has_one_check:
-            check = check_labels(run, has_test=not is_pruning or gives_test_labels_back(run))
         else:
-            check = legacy.check_as_format_12(run)
+            check = check_labels(run, has_test=not is_pruning or gives_test_labels_back(run))
     except UsageError as error:
         if not is_pruning:
             raise
@@ -76,7 +69,7 @@ def store_check(run: FinishedRun, check: SampleRecord) -> SampleRecord:
     details["learned_m"] = check.learned_m
     ending = name_judge_suffix(run)
     store_parts(run, {f"judgement{ending}": judgement, f"details{ending}": details | {"judge": check.judge}})
-    return report_counts(read_record(run, has_old_check=False))
+    return report_counts(read_record(run))
 
 
 def report_counts(record: SampleRecord) -> SampleRecord:
@@ -96,28 +89,23 @@ def name_judge_suffix(run: FinishedRun) -> str:
 def gives_test_labels_back(run: FinishedRun) -> bool:
     """Return whether a pruning shows verdicts on test labels, which cost time and select nothing. It does in
     the cleaned.csv of the user's own data."""
-    return not (run.job.execution.rules.has_deferred_test_labels and is_published_data(run.config.dataset_name))
+    return not is_published_data(run.config.dataset_name)
 
 
-def read_record(run: FinishedRun, has_old_check: bool = True) -> SampleRecord:
-    """Return what is stored of the record, and compute nothing. ``has_old_check``: prefer the check by which an older
-    version has pruned, although it lacks the model's probabilities."""
+def read_record(run: FinishedRun) -> SampleRecord:
+    """Return what is stored of the record, and compute nothing."""
     parts = read_parts(run)
-    has_test = run.job.execution.rules.has_one_label_check
     judgement, details = (parts.get(name + name_judge_suffix(run), {}) for name in ("judgement", "details"))
-    if judgement:
-        has_test = len(judgement["is_wrong_m"]) > len(run.job.train_ids) + len(run.job.val_ids)
+    has_test = not judgement or len(judgement["is_wrong_m"]) > len(run.job.train_ids) + len(run.job.val_ids)
     record = replace(
         list_samples(prepare_check(run), has_test),
         harm={name.removeprefix("harm by "): Harm(**parts[name]) for name in parts if name.startswith("harm by ")},
         removals=dict(parts["removals"]["reasons"]) if "removals" in parts else None,
     )
-    if has_old_check and "doubts" in parts and not run.config.check_with:
-        return legacy.recall_check(record, parts["doubts"], parts.get("labels"))
     if not judgement:
         return record
     batches = tuple(Batch(**batch | {"places_k": np.array(batch["places_k"])}) for batch in judgement["batches"])
-    record = replace(
+    return replace(
         record,
         judgement=Judgement(**judgement | {"batches": batches, "unknown": tuple(judgement["unknown"])}),
         conflicts=tuple(map(np.array, details["conflicts"])),
@@ -129,7 +117,6 @@ def read_record(run: FinishedRun, has_old_check: bool = True) -> SampleRecord:
         seen_tests=details.get("seen_tests", 0),
         run=mark_as_picked(record.run) if details.get("are_checks_picked") else record.run,
     )
-    return record if record.judge or run.job.execution.rules.has_own_doubts else legacy.confuse_test_rows(record)
 
 
 def store_harm(run: FinishedRun, record: SampleRecord, method: str) -> None:
@@ -140,15 +127,13 @@ def store_harm(run: FinishedRun, record: SampleRecord, method: str) -> None:
 
 def write_counts(record: SampleRecord) -> None:
     """Write the counts for the report."""
-    if not record.run.job.execution.rules.has_one_label_check:  # the report shows another check
-        return
     lines = describe_counts(record, sorted(record.harm))
     write_json(RunFolder(record.run.folder).counts_path, {"lines": lines, "rules": describe_rules(record)})
 
 
 def read_parts(run: FinishedRun) -> Parts:
-    """Return the stored parts, and those that only an older version has stored."""
-    parts = legacy.read_old_caches(run)
+    """Return the stored parts."""
+    parts: Parts = {}
     for key, tensor in _read_file(run).items():
         part, _, name = key.rpartition("/")
         value = json.loads(tensor.numpy().tobytes()) if name.endswith(".json") else tensor.numpy()
@@ -178,6 +163,3 @@ def _read_file(run: FinishedRun) -> dict[str, torch.Tensor]:
 
 def _locate_file(run: FinishedRun) -> Path:
     return RunFolder(run.folder).influence_path / f"record-{run.final_state[:12]}.safetensors"
-
-
-forward_names(__name__)

@@ -43,7 +43,7 @@ class Rule(IntEnum):
     # With them, the last layer is refitted. A label is wrong if another class is likelier, given how cheap labels err:
     COUNTED_MISTAKES = 4  # as counted on the checked samples that have both labels
     ESTIMATED_MISTAKES = 5  # as estimated without such samples
-    # From format 14 on, a change by that estimate needs one of these too:
+    # A change by that estimate needs one of these too:
     OVERRULED = 6  # the refitted model rejects the label although it has trained on it
     BOTH_CHECKS = 7  # the check without checked samples calls it wrong too
     HARM_BY_KFAC = 8  # it harms by kfac, and is still rejected with half of its memorization left in
@@ -103,7 +103,6 @@ class SampleRecord:
     removals: Mapping[int, str] | None = None  # why the last pruning has removed each id
     has_check: bool = True  # without a label check, no label is doubted
     failure: str = ""  # why a pruning had to do without it
-    old_doubts: Mapping[str, np.ndarray] = field(default_factory=dict)  # what older prunings used instead (legacy.py)
     judge: JudgeResult | None = None  # if --check_with has replaced the run's own model (pretrained_judge.py)
     changes: Mapping[int, RowChange] = field(default_factory=dict)  # by id, for cleaned.csv (row_verdicts.py)
     seen_tests: int = 0  # test images that show the scene of a training image (related_samples.py)
@@ -133,12 +132,12 @@ class SampleRecord:
     @property
     def doubt_n(self) -> np.ndarray:
         """Return the probability that the label of each id is wrong."""
-        return self.old_doubts.get("doubt_n", self.index_by_id(self.judgement.expected_m))
+        return self.index_by_id(self.judgement.expected_m)
 
     @property
     def margin_n(self) -> np.ndarray:
         """Return the margin of each id."""
-        return self.old_doubts.get("margin_n", self.index_by_id(self.margin_m))
+        return self.index_by_id(self.margin_m)
 
     def index_by_id(self, values_m: np.ndarray | None) -> np.ndarray:
         """Return a column as floats [n], with 0 where it has no value."""

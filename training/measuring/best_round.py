@@ -22,7 +22,7 @@ BEFORE = "before."  # begins the names of these tensors in a checkpoint
 def is_averaged_at_best(job: Job) -> bool:
     """Return whether all workers are averaged in the round that ``--patience`` chooses."""
     is_asked = job.config.final_average and job.config.patience > 0
-    return is_asked and job.execution.rules.has_average_at_any_end and EXCHANGED.counts(job.config)
+    return is_asked and EXCHANGED.counts(job.config)
 
 
 def copy_state_before(fleet: Fleet) -> dict[str, Tensor]:

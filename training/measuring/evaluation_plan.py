@@ -45,7 +45,6 @@ def plan_evaluations(
     workers: int,
     every: int | None,
     has_consensus: bool = True,
-    fewest: int = 1,
     curve_samples: int = 0,
 ) -> EvaluationPlan:
     """The plan of a run of ``rounds`` rounds whose evaluation measures one model and ``workers`` more (0: they are
@@ -53,16 +52,17 @@ def plan_evaluations(
     workers' own models are the result, so they are tested on all samples, whatever that costs.
 
     Unasked it is an epoch, or a tenth of a shorter run; where that would cost more than its share of the training,
-    first workers see fewer samples, then there are fewer evaluations, down to about ``fewest``. Each evaluation also
+    first workers see fewer samples, then there are fewer evaluations, down to about FEWEST_TIMES. Each evaluation also
     pays for the ``curve_samples`` of :func:`choose_curve_samples`.
     """
     val, test, epochs = len(job.val_ids), len(job.test_samples.targets_n), job.config.epochs
     # A pruned run makes as many steps as the whole one, so it gets the same plan.
-    trained = int(job.whole_N.sum()) if job.config.rules_in_force.has_test_curve else len(job.train_ids)
+    trained = int(job.whole_N.sum())
     allowed = allowed_passes(3 * epochs * trained, job.sample_products)
     of_workers_test = _part(TEST_SHARE * allowed - test, workers, test) if has_consensus else test
     allowed -= min(test + workers * of_workers_test, allowed / 2)
     least = LEAST_SAMPLES
+    fewest = FEWEST_TIMES
     if has_costly_curves(job) and has_consensus:
         least = LEAST_OF_COSTLY
         fewest = min(fewest, FEWEST_OF_COSTLY)
@@ -91,12 +91,12 @@ def has_costly_curves(job: Job) -> bool:
     passes = FEWEST_TIMES * (job.config.num_workers * LEAST_SAMPLES + min(MOST_IN_CURVE, samples // 3))
     is_long = passes * job.sample_products > COSTLY_PRODUCTS
     is_large_share = passes > COSTLY_SHARE * 3 * job.config.epochs * samples
-    return job.config.rules_in_force.has_cheaper_curves and is_long and is_large_share
+    return is_long and is_large_share
 
 
 def is_large_run(job: Job) -> bool:
     """Return whether a pass over the training samples takes so long that scoring should make few of them."""
-    return job.execution.rules.has_cheaper_scores and len(job.train_ids) * job.sample_products > SHORT_PRODUCTS
+    return len(job.train_ids) * job.sample_products > SHORT_PRODUCTS
 
 
 def allowed_passes(training: float, products: int) -> float:

@@ -100,20 +100,19 @@ def compare_with_simple_models(job: Job, predicted_m: np.ndarray | None, budget:
     they may take."""
     data, targets_m = job.dataset, job.dataset.test_targets_m.numpy()
     ids = job.train_ids[job.sample_weights_n[job.train_ids] > 0]
-    rules = job.execution.rules
     # With --class_weights they get the same weights, and are compared by balanced accuracy: plain accuracy favours a
     # model that misses the rare classes.
-    is_weighted = job.config.class_weights and rules.has_weighted_simple_models
+    is_weighted = job.config.class_weights
     key = "simple_models"
     fit_models = partial(predict_by_simple_models, data, ids, quiet=job.config.quiet, budget=budget)
     outcomes: Mapping[str, np.ndarray | None]
     if is_weighted:
         weights_n = job.samples.task.weights(job.samples.targets_n).cpu()[ids].numpy()
         outcomes = fit_models(weights_n)
-    elif rules.has_simple_forecasts and (outcomes := simple_models.predict_by_simple_forecasts(data, ids)):
+    elif outcomes := simple_models.predict_by_simple_forecasts(data, ids):
         key = "simple_forecasts"
     else:
-        outcomes = fit_models() if rules.has_simple_models else {}
+        outcomes = fit_models()
 
     comparison: dict[str, Any] = {}
     if left_out := [name for name, one_m in outcomes.items() if one_m is None]:
@@ -223,7 +222,7 @@ def save_result(
         summary["constant_answer"] = answer
     if (commonest := task.commonest(targets_m)) is not None:
         summary["commonest"] = commonest
-    if is_one_model and job.execution.rules.has_guessing_check and is_guessing(data, summary):
+    if is_one_model and is_guessing(data, summary):
         summary["is_guessing"] = True
     stage = RunFolder(run_dir)
     budget = choose_budget(job, stage, end.epochs)

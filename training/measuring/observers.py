@@ -108,7 +108,7 @@ def observers_of(trainer: Watched) -> list[Observer]:
 
 def logs_of(config: Config) -> tuple[str, ...]:
     """The dashboards that a run tells (training/measuring/dashboards.py)."""
-    return tuple(dict.fromkeys((*config.log, *(["tensorboard"] * config.tensorboard))))
+    return tuple(dict.fromkeys(config.log))
 
 
 def check_logs(config: Config) -> None:

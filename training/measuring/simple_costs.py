@@ -26,8 +26,6 @@ MOST_LEAVES = 31  # the same
 
 def choose_budget(job: Job, stage: RunFolder, epochs: float) -> float:
     """Return the seconds that the simple models of a training may take together. ``epochs``: those it has made."""
-    if not job.execution.rules.has_affordable_simple_models:
-        return math.inf
     if stage.is_alone:  # stage 1 fits the same models to the same rows
         return 0.0
     if job.config.all_simple_models:

@@ -20,17 +20,14 @@ from decentralized.utils.process.progress import bar, say, say_once
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.wording import count_noun
 
+MADE_UNASKED = True  # for named owners
+
 
 def wants_personal_models(job: Job, has_named_owners: bool) -> bool:
     """Return whether ``--personal``, or its default, asks for personal models."""
     if job.config.personal is not None:
         return job.config.personal
-    return has_named_owners and is_made_unasked(job)
-
-
-def is_made_unasked(job: Job) -> bool:
-    """Return whether named owners get personal models without ``--personal``."""
-    return job.execution.rules.has_personal_models
+    return has_named_owners and MADE_UNASKED
 
 
 def make_personal_models(

@@ -8,7 +8,7 @@ from __future__ import annotations
 import argparse
 import warnings
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
@@ -20,7 +20,6 @@ from decentralized.data.readers.time_series.windows import MOST_GAPS, latest, mo
 from decentralized.training.prediction.trained_model import TrainedModel, model_file
 from decentralized.utils.errors import UsageError, refusal
 from decentralized.utils.registry import PICTURES, load
-from decentralized.utils.stored.formats import Rules, recall_rules
 
 
 @dataclass(frozen=True)
@@ -95,7 +94,4 @@ def forecast_sites(model: TrainedModel, series: Series, where: str, errors: list
 
 def choose_options(reading: Mapping[str, Any]) -> ReadOptions:
     """Return the options by which new tables are read as those of a training."""
-    options = ReadOptions(date_order=reading["date_order"], rules=recall_rules(reading))
-    if "notation" not in reading:
-        options = replace(options, decimal_mark=reading["decimal_mark"], rules=Rules.before("has_one_table_path"))
-    return options
+    return ReadOptions(date_order=reading["date_order"])

@@ -14,11 +14,11 @@ import torch
 
 from decentralized.data.readers.text_files import TABLES, rows_of_text
 from decentralized.data.readers.tokens import Tokenizer
+from decentralized.data.tables.cell_style import recall_style
 from decentralized.data.tables.table_files import one_line, suffix_of
 from decentralized.training.prediction.classify import classify, say_classes
 from decentralized.training.prediction.trained_model import BATCH, TrainedModel
 from decentralized.utils.errors import UsageError, refusal
-from decentralized.utils.stored.formats import recall_rules
 
 
 def read_or_write(model: TrainedModel, arguments: argparse.Namespace) -> int:
@@ -57,7 +57,7 @@ def _read_tables(model: TrainedModel, files: list[str], top: int) -> int:
     refused = []
     for file in files:
         try:
-            rows = rows_of_text(Path(file), model.reading.get("text_column"), recall_rules(model.reading))
+            rows = rows_of_text(Path(file), model.reading.get("text_column"), recall_style(model.reading))
         except UsageError as error:
             refused.append(error)
             continue

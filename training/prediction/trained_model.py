@@ -18,7 +18,7 @@ from decentralized.data.tasks.task import Task
 from decentralized.networks import read_trained
 from decentralized.networks.kernels import avoid_fused_attention, avoid_nnpack
 from decentralized.training.core.meaning import Meaning, read_meaning
-from decentralized.training.prediction.legacy import add_image_size, notes_of_run
+from decentralized.training.prediction.run_notes import read_run_notes
 from decentralized.utils.errors import UsageError
 from decentralized.utils.registry import DECODERS, load
 from decentralized.utils.stored.folder_reader import RunFolder
@@ -115,17 +115,17 @@ def model_file(path: str | Path) -> Path:
 def open_model(path: str | Path) -> TrainedModel:
     """Return the model in a run's ``model.safetensors``. ``path`` is that file or the run's folder.
 
-    Raises :class:`UsageError` if the file is missing or damaged. A model file of format 1 does not describe its
-    samples, so it also needs its run and the run's data.
+    Raises :class:`UsageError` if the file is missing or damaged. A model file that does not describe its
+    samples also needs its run and the run's data.
     """
     path = model_file(path)
     network, said = read_trained(path)
-    if "format" not in said and "mean" not in said:
-        said = notes_of_run(Path(path).parent) | said
-    meaning = read_meaning(add_image_size(said, Path(path).parent))
+    if "mean" not in said:
+        said = read_run_notes(Path(path).parent) | said
+    meaning = read_meaning(said)
     if meaning is None:
         raise UsageError(
-            f"{path} does not contain the normalization of its samples and the names of its outputs: save it with the "
-            "metadata of networks.model_metadata, or train it again."
+            f"{path} does not contain the normalization of its samples and the names of its outputs: give the "
+            "model.safetensors of a run."
         )
     return TrainedModel(network.float(), **vars(meaning), features=said.get("features"), privacy=said.get("privacy"))

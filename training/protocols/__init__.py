@@ -313,7 +313,7 @@ def mix_round(fleet: Fleet, job: Job, plan: RoundPlan, r: int) -> None:
         key = ("without workers", id(plan.mixing), *sorted(fleet.isolated))
         matrix = job.engine.kept(key, plan.mixing, lambda: without_workers(plan.mixing, fleet.isolated))
         rounds = load_protocol(config).rounds(job)
-        if job.execution.rules.has_average_at_any_end and is_final_average(job, r, rounds):
+        if is_final_average(job, r, rounds):
             matrix = average_without(config.num_workers, fleet.isolated)
         around = dataclasses.replace(around, mixing=matrix)
     if averages and (config.aggregation != "mean" or job.byzantine is not None):

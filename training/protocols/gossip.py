@@ -22,7 +22,7 @@ from torch import Tensor
 
 from decentralized.communication.graph_files import ROW_SUM_TOLERANCE
 from decentralized.communication.linear_round import Line, Lines, Nonlinear, averaging
-from decentralized.communication.topology import metropolis_hastings
+from decentralized.communication.mixing_weights import metropolis_hastings
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.protocols import Protocol, RoundPlan
 from decentralized.training.protocols.links import choose_exchange, is_final_average
@@ -246,8 +246,6 @@ class D2(Gossip):
             smallest = float(np.linalg.eigvalsh(job.topology.matrices[0].toarray())[0])
             if smallest > self.smallest_eigenvalue + 1e-9:
                 return 0.0
-            if not job.execution.rules.has_small_share_in_d2:
-                return 0.5
             return (self.safe_eigenvalue - smallest) / (1 - smallest)
 
         return job.once("d2 share", compute_share)
@@ -567,8 +565,8 @@ class DiLoCo(Gossip):
         return job.once("mean", lambda: averaging(job.config.num_workers))
 
     def has_failures(self, job: Job) -> bool:
-        """Return False, except in older formats: a worker that misses an average no longer holds the common model."""
-        return self.may_fail and not job.execution.rules.has_reliable_diloco
+        """Return False: a worker that misses an average would no longer hold the common model."""
+        return False
 
     def plan(self, job: Job, r: int) -> RoundPlan:
         """Let all train and average, with a row up and one down for each, as over a server."""

@@ -39,7 +39,7 @@ def is_final_average(job: Job, r: int, rounds: int) -> bool:
     if not job.config.final_average:
         return False
     early = (job.config.max_rounds, *job.decisions.get(BEST_ROUND, ()))
-    return r + 1 in (rounds, *job.restarts) or (job.execution.rules.has_average_at_any_end and r + 1 in early)
+    return r + 1 in (rounds, *job.restarts) or r + 1 in early
 
 
 def average_without(N: int, isolated: set[int]) -> sparse.csr_array:

@@ -23,17 +23,10 @@ import torch
 from torch import Tensor
 
 from decentralized.training.core.prepared_job import Job
-from decentralized.training.protocols import Protocol, Round, RoundPlan, legacy
-from decentralized.training.protocols.ridge_penalty import (
-    PENALTIES as PENALTIES,
-    FeatureMoments,
-    TargetMoments,
-    choose_penalty,
-    estimate_error,
-)
+from decentralized.training.protocols import Protocol, Round, RoundPlan
+from decentralized.training.protocols.ridge_penalty import FeatureMoments, TargetMoments, choose_penalty, estimate_error
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.devices import send
-from decentralized.utils.stored.formats import FORMAT, Rules
 from decentralized.workers.worker_vision import Fleet
 
 EXACT = 1e-6  # share of the disagreement that may remain where a graph never averages exactly
@@ -126,7 +119,7 @@ def solve_ridge(
     )
 
 
-def choose_scale(solution: Solution, rules: int = FORMAT) -> Tensor:
+def choose_scale(solution: Solution) -> Tensor:
     """Return the factor that makes outputs for classes log probabilities, up to a constant.
 
     Least squares estimate the probabilities themselves. If they explain a share of the variance of held-out targets,
@@ -134,8 +127,6 @@ def choose_scale(solution: Solution, rules: int = FORMAT) -> Tensor:
     this difference into the logarithm of their ratio. A good fit needs more, because much of its error lies in outputs
     that scatter around 0 and 1 without changing the class."""
     C = len(solution.bias_C)
-    if not Rules(rules).has_calibrated_ridge:
-        return legacy.choose_scale(C, solution.hit, solution.error_C.sum())
     unexplained = solution.error_C.sum() / solution.variance.clamp(min=SMALLEST_VARIANCE)
     share = (1 - unexplained).clamp(SMALLEST_SHARE, 1 - SMALLEST_SHARE)
     log_ratio = torch.log1p(C * share / (1 - share))
@@ -162,8 +153,6 @@ def standardize_sums(sums: Sums, num_workers: int, rounding: float = ROUNDING) -
 
 def find_penalty_rule(job: Job) -> PenaltyRule:
     """Return the function that chooses the penalty of a run."""
-    if not job.execution.rules.has_ridge_for_copies:
-        return legacy.choose_penalty
     return partial(choose_penalty, has_classes=job.dataset.task.one_class)
 
 
@@ -220,7 +209,7 @@ class Ridge(Protocol):
             rounds = min(MOST_ROUNDS, 10 * period)
         else:
             rounds = min(MOST_ROUNDS, period * math.ceil(math.log(EXACT) / math.log(1 - gap)))
-        return min(rounds, job.config.max_rounds or rounds) if job.execution.rules.has_flags_in_ridge else rounds
+        return min(rounds, job.config.max_rounds or rounds)
 
     def plan(self, job: Job, r: int) -> RoundPlan:
         """Return a round without local steps."""
@@ -252,8 +241,6 @@ class Ridge(Protocol):
 
     def weigh_classes(self, job: Job) -> Tensor:
         """Return the weight [n] that ``--class_weights`` gives each sample, float64 on the CPU."""
-        if not job.execution.rules.has_flags_in_ridge:
-            return torch.ones(len(job.dataset.targets_n), dtype=torch.float64)
         return job.once("class weights", lambda: job.samples.task.weights(job.samples.targets_n).cpu())
 
     def read_penalties(self, job: Job) -> list[float] | None:
@@ -292,10 +279,9 @@ class Ridge(Protocol):
     def solve_layer(self, job: Job, sums_S: Tensor, penalty: float | None) -> tuple[dict[str, Tensor], float]:
         """Return the last layer for averaged sums, and its penalty."""
         G, C = job.samples.shape[0] + 1, job.dataset.task.num_outputs
-        rounding = ROUNDING if job.execution.rules.has_relative_constants else 0.0
         sums = Sums.from_vector(sums_S, G, C)
-        solution = solve_ridge(sums, job.config.num_workers, penalty, rounding, find_penalty_rule(job))
-        scale = choose_scale(solution, job.execution.rules) if job.dataset.task.one_class else 1.0
+        solution = solve_ridge(sums, job.config.num_workers, penalty, ROUNDING, find_penalty_rule(job))
+        scale = choose_scale(solution) if job.dataset.task.one_class else 1.0
         return {"weight": scale * solution.weight_CF, "bias": scale * solution.bias_C}, solution.penalty
 
     def differentiate(self, job: Job, gradient_ND: Tensor) -> Tensor:

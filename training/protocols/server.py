@@ -21,7 +21,7 @@ import torch
 from scipy import sparse
 from torch import Tensor
 
-from decentralized.communication.linear_round import Line, Lines, averaging
+from decentralized.communication.linear_round import Line, Lines
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.protocols import Protocol, Round, RoundPlan, finished, local_epoch_steps, train_round
 from decentralized.training.protocols.gossip import per_rate
@@ -130,13 +130,7 @@ class FedAvg(Protocol):
         return {"velocity": fleet.zeros()} if job.config.server_momentum else {}
 
     def run(self, fleet: Fleet, job: Job, first: int = 0) -> Iterator[Round]:
-        """Train round by round. Raise :class:`UsageError` where format 1 would have moved the statistics otherwise."""
-        moves_statistics = not job.execution.rules.has_plain_server_statistics and fleet.layout.D > fleet.layout.P
-        if moves_statistics and job.config.server_momentum:
-            raise UsageError(
-                "this run was started by an older version, whose --server_momentum wrongly changed BatchNorm's "
-                "statistics: train it again with --overwrite, or replay it with --rules 2."
-            )
+        """Train round by round."""
         if first == 0 and job.config.init == "per_worker":
             fleet.mix(self.plan(job, 0).mixing)  # the server has one model to begin with
         yield from super().run(fleet, job, first)
@@ -250,8 +244,7 @@ class Scaffold(FedAvg):
         distance_N = np.array([distance_of[k] for k in steps_N.tolist()])  # K of each worker
         per_move_N = sampled_N / np.maximum(distance_N, 1) * per_rate(lr)
         N, step = job.config.num_workers, job.config.server_lr
-        equal = not job.execution.rules.has_weighted_variates
-        everybody = job.once("mean", lambda: averaging(N) if equal else average_of(job, np.arange(N)))
+        everybody = job.once("mean", lambda: average_of(job, np.arange(N)))
         return (
             Line("change", before=per_move_N, rows=-per_move_N, common=-sampled_N),  # c_k+ - c_k
             Line("own", own=1, change=1),

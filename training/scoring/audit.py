@@ -27,7 +27,6 @@ import torch
 from torch import Tensor
 
 from decentralized.attribution.method import get_title
-from decentralized.former_names import forward_names
 from decentralized.training.scoring.own_methods import describe_formula
 from decentralized.training.scoring.query_scores import score_predictions, select_test_samples
 from decentralized.training.scoring.reliability import measure_smoothness
@@ -269,6 +268,3 @@ def print_flipped_labels(stage1: Stage1) -> dict[str, Detection]:
     if new:
         print(describe_flipped_labels(new))
     return {"mislabel": found} if found else {}
-
-
-forward_names(__name__)

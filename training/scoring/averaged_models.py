@@ -12,7 +12,6 @@ from torch import Tensor
 from decentralized.training.protocols import load_protocol
 from decentralized.training.scoring.recorded_run import RecordedRun
 from decentralized.training.storage import checkpoint
-from decentralized.training.storage.legacy import rename_first_tensors
 from decentralized.workers.worker_vision import Fleet
 
 
@@ -41,7 +40,7 @@ def find_final_model(run: RecordedRun, target: str) -> Tensor:
         return next(replay_rounds(run, [run.rounds], target))
     final = checkpoint.read_round(run.run_dir / checkpoint.FOLDER, run.rounds, run.job.identity["digest"])
     fleet = run.job.make_fleet(run.job.sample_weights_n[None])
-    checkpoint.restore(fleet, rename_first_tensors(final.tensors))
+    checkpoint.restore(fleet, final.tensors)
     fleet.isolated = set(final.state.get("isolated", ()))
     return select_model(run, fleet, target)
 

@@ -27,7 +27,6 @@ from decentralized.data.display import describe_inputs, texts_of
 from decentralized.data.readers.text_files import TABLES
 from decentralized.data.tables import table_files as tables
 from decentralized.data.tasks.language import NOTHING
-from decentralized.former_names import forward_names
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.prediction.trained_model import TrainedModel, open_model
 from decentralized.training.scoring.query_scores import (
@@ -268,6 +267,3 @@ def describe_text(data: Dataset, sample: Tensor) -> dict[str, str]:
     if has_rows(data):
         return {"text": describe_inputs(data, sample[None])[0]}
     return {"text": texts_of(data, sample[None], LONGEST_TEXT)[0]} if data.vocabulary else {}
-
-
-forward_names(__name__)

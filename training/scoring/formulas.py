@@ -47,13 +47,8 @@ def is_centred(config: PruningConfig, method: str) -> bool:
 
 def choose_default_formula(config: PruningConfig, method: str) -> str:
     """Return the formula of a method where no flag names one."""
-    is_published = config.implies_published_formula(method) or is_published_by_length(config)
+    is_published = config.implies_published_formula(method) or is_short(config)
     return "published" if is_published else "centred"
-
-
-def is_published_by_length(config: PruningConfig) -> bool:
-    """Tell whether a run defaults to the published formulas because it is short."""
-    return config.rules_in_force.has_formula_by_training and is_short(config)
 
 
 def is_short(config: PruningConfig) -> bool:

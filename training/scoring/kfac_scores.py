@@ -16,8 +16,6 @@ from torch.nn import functional as F
 
 from decentralized.attribution import kfac
 from decentralized.attribution.kfac import Batches, Loss, Resources
-from decentralized.attribution.kronecker import FactorSums
-from decentralized.attribution.legacy import UniformlyDampedSums
 from decentralized.attribution.method import Limits, Memory, Method, Options
 from decentralized.data.core.batches import Samples
 from decentralized.data.tasks.language import Language
@@ -83,12 +81,8 @@ def score_model(
     job.engine.layout.attach(module, model_1D[0])
     resources = Resources(limit_to_device(memory, model_1D.device), job.engine.threads, job.engine.each)
     seed = derive_seed(job.config.seed, "kfac")
-    if job.execution.rules.has_damping_by_column:
-        make_sums = FactorSums
-        train = train._replace(has_ignored_outputs=isinstance(job.samples.task, Language))
-    else:
-        make_sums = UniformlyDampedSums
-    scores = kfac.compute_influence(module, train, queries, weights_n[train.ids], resources, progress, seed, make_sums)
+    train = train._replace(has_ignored_outputs=isinstance(job.samples.task, Language))
+    scores = kfac.compute_influence(module, train, queries, weights_n[train.ids], resources, progress, seed)
     return scores.new_zeros(len(scores), len(weights_n)).index_copy_(1, train.ids, scores)
 
 

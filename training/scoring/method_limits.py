@@ -27,7 +27,7 @@ from decentralized.utils.config.network_defaults import is_fine_tuning
 from decentralized.utils.config.presets import OF_NETWORKS
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.errors import UsageError
-from decentralized.utils.registry import AUTO, DEEP_METHOD, EXACT_METHOD, NETWORKS, is_of_user
+from decentralized.utils.registry import AUTO, DEEP_METHOD, EXACT_METHOD, INFLUENCE, NETWORKS, is_of_user
 
 SMOOTH = 0.3  # below it the LDS of cascade was mostly below 0.8, above it mostly above
 KINKS = {"relu", "relu_", "leaky_relu", "leaky_relu_", "hardtanh", "hardtanh_", "max_pool2d_with_indices"}
@@ -48,10 +48,21 @@ def list_named_methods(config: PruningConfig) -> list[str]:
     return [method for method in methods if method and method != "noprune"]
 
 
+def reads_last_model(method: object, flags: Mapping[str, Any]) -> bool:
+    """Tell whether a method needs no state of the training but the last one."""
+    is_built_in = method in ("if", "kfac") and not is_of_user(INFLUENCE, str(method))
+    return is_built_in and flags.get("kfac_checkpoints", 1) == 1
+
+
+def needs_training(config: PruningConfig) -> bool:
+    """Tell whether a command replays stage 1, or compares it with another training."""
+    return not (config.only_explains and reads_last_model(config.explains_by, vars(config)))
+
+
 def needs_derivative(config: PruningConfig) -> bool:
     """Tell whether a command needs a training that can be differentiated."""
     if config.only_explains and not config.explains_by:
-        return not config.rules_in_force.has_kfac_explanations
+        return False
     if excludes_all_methods(config):
         return True
     limits = [load_method(method).limits for method in list_named_methods(config)]
@@ -104,8 +115,6 @@ def choose_explainer(config: PruningConfig, job: Job, doubt: Callable[[str], str
     """Return the method of ``--explain``. ``doubt`` gives the reason to distrust a method, if there is one."""
     if config.explains_by:
         return config.explains_by
-    if not job.execution.rules.has_kfac_explanations:
-        return EXACT_METHOD
     is_impossible = find_derivative_obstacle(config) or not job.samples.task.has_second_derivative
     return DEEP_METHOD if is_impossible or doubt(EXACT_METHOD) else EXACT_METHOD
 
@@ -138,7 +147,7 @@ def doubt_flags(
     if formulas.is_centred(config, method) and not config.only_explains:  # explanations use the published formulas
         return formulas.CENTRED_AND_SHORT if formulas.is_short(config) else formulas.CENTRED_AND_LONG
     distance = config.lr / (1 - config.momentum) * steps
-    if config.smooth_layers and job.execution.rules.has_enlarged_weights and has_batch_norm(job.model):
+    if config.smooth_layers and has_batch_norm(job.model):
         distance /= ENLARGED**2  # a step turns larger weights less, and has a smaller gradient there
     is_sgd = formulas.uses_sgd(config)
     is_long = distance > FARTHEST_FIRST_ORDER if is_sgd else config.lr * steps > formulas.FARTHEST_WITH_ADAM

@@ -98,7 +98,7 @@ def describe_formula(config: PruningConfig, label: str) -> dict[str, bool]:
         return {}
     if formulas.is_centred(config, method):
         return {"is_centred": True}
-    return {"is_centred": False} if config.rules_in_force.has_centred_scores and not config.ledger else {}
+    return {} if config.ledger else {"is_centred": False}
 
 
 def digest_method(method: str) -> str | None:

@@ -33,6 +33,7 @@ from decentralized.training.protocols import check_differentiable, find_derivati
 from decentralized.training.scoring.training_draw import draw_training_samples
 from decentralized.training.storage import checkpoint
 from decentralized.training.storage.kept_models import choose_rounds, read_model
+from decentralized.training.storage.same_run import MOST_DRIFT, measure_drift
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.devices import is_accelerator, send
 from decentralized.utils.process.progress import Progress, ignored
@@ -45,7 +46,6 @@ from decentralized.workers.rounds import begin_round, end_round, sent
 from decentralized.workers.worker_vision import Fleet, State
 
 PLANS = 8  # rounds whose plans are held: a matrix of many workers takes as much as their models
-MOST_DRIFT = 1e-4  # of a replay, relative to the norm of the parameters; rounding alone stays far below
 DRAWN = 1000  # samples from which a large run estimates a worker's mean gradient
 NUDGE = 1e-4  # the step of a central difference, relative to the norm of a worker's parameters
 
@@ -189,9 +189,8 @@ class RecordedRun:
             stored_RD, replayed_RD = read_model(self.job, self.run_dir, done), self._protocol.model(self.fleet)
         if stored_RD is None:
             return
-        pairs = zip(stored_RD.cpu()[:, : self.P], replayed_RD.cpu()[:, : self.P], strict=True)
-        drifts = [(replayed_P - stored_P).norm() / stored_P.norm().clamp(min=1e-12) for stored_P, replayed_P in pairs]
-        if not (drift := float(torch.stack(drifts).max())) <= MOST_DRIFT:
+        drift = measure_drift(stored_RD.cpu()[:, : self.P], replayed_RD.cpu()[:, : self.P])
+        if not drift <= MOST_DRIFT:
             self._checked_rounds.clear()
             warnings.warn(
                 f"the replay differs from the stored run by {100 * drift:.2g} % after round {done}, so the scores "
@@ -261,10 +260,6 @@ class RecordedRun:
             self._final = self.fleet.rows_RD.clone()
         self._final = self._final.to(self.device)
         return self._final
-
-    judges = property(  # the released name
-        lambda self: self.objective_samples, lambda self, samples: setattr(self, "objective_samples", samples)
-    )
 
     @contextlib.contextmanager
     def judged_by(

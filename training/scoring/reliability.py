@@ -29,7 +29,6 @@ from torch import Tensor
 
 from decentralized.attribution.if_variants import doubt_convergence, read_last_layer
 from decentralized.attribution.method import get_limits
-from decentralized.former_names import forward_names
 from decentralized.pruning.choosing.selections import announce_selections, choose_selection
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.core.validation_set import advise_more_validation
@@ -278,6 +277,3 @@ def run_smoothness(job: Job, work: dict[str, Any]) -> list[float | str]:
         raise UsageError("smoothness is 'rounds', 'side_by_side', and for each direction the ids of 'removed' samples.")
     arguments = {name: work[name] for name in ("rounds", "removed", "side_by_side")}
     return retrain.to_json(compute_smoothness(job, **arguments))
-
-
-forward_names(__name__)

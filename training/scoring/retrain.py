@@ -19,7 +19,6 @@ import torch
 from torch import Tensor
 
 from decentralized.attribution.method import weigh_workers
-from decentralized.former_names import accept_keyword
 from decentralized.training.core.data_split import split_data
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.protocols import load_protocol
@@ -62,7 +61,6 @@ def reseed_job(job: Job, repeat: int, kept_ids: Tensor | None = None) -> Job:
     return dataclasses.replace(other, topology=job.topology, objective=job.objective, decisions=dict(job.decisions))
 
 
-@accept_keyword(judges="val_ids")
 def compute_objective(job: Job, fleet: Fleet, target: str, val_ids: Tensor | None = None) -> Tensor:
     """Return the validation objective F of each replica [M] (see ``attribution.method``), on the validation
     samples with the ids ``val_ids`` (default: all)."""

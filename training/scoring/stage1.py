@@ -17,13 +17,11 @@ from pathlib import Path
 from typing import Any, cast
 
 import numpy as np
-import torch
 from torch import Tensor
 
 from decentralized.attribution.if_variants import load_ekfac
 from decentralized.attribution.method import load_method
 from decentralized.data.display import as_plotted, describe_inputs
-from decentralized.former_names import forward_names
 from decentralized.pruning.choosing.selections import check_selection, choose_selection
 from decentralized.training.core.data_split import load_data
 from decentralized.training.core.judge_features import open_network, read_full_images
@@ -46,9 +44,8 @@ from decentralized.training.scoring.method_limits import (
     list_named_methods,
     needs_derivative,
 )
-from decentralized.training.scoring.outdated import set_outdated_scores_aside
 from decentralized.training.scoring.recorded_run import RecordedRun
-from decentralized.training.scoring.score_cache import has_rows, load_pruning_scores, load_scores
+from decentralized.training.scoring.score_cache import has_rows, load_scores
 from decentralized.training.scoring.scoring_needs import has_room_for_states
 from decentralized.training.setup.build import build
 from decentralized.training.storage import checkpoint
@@ -56,7 +53,7 @@ from decentralized.training.storage.added_checks import separate_added_checks, t
 from decentralized.training.storage.known_judges import recognize_judge
 from decentralized.training.storage.resolve import find_pruning_folder, use_model_a
 from decentralized.training.storage.run_folder import find_run_folder
-from decentralized.training.storage.same_run import check_same_run
+from decentralized.training.storage.same_run import CannotGoOn, check_same_network, check_same_run, check_same_training
 from decentralized.training.storage.stored_run import StoredRun, advise_other_run, read_stored_run
 from decentralized.training.trainer import train
 from decentralized.utils.config.from_record import stage1_at
@@ -66,7 +63,6 @@ from decentralized.utils.errors import UsageError
 from decentralized.utils.process.progress import bar, say, within
 from decentralized.utils.registry import INFLUENCE, Share, is_of_user
 from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.formats import Rules
 from decentralized.utils.stored.run_files import read_result
 
 FEW_VALIDATION_SAMPLES = 30
@@ -174,38 +170,30 @@ class Stage1(FinishedRun):
             final_state = digest_tensors({"rows": run.final(ticks.update)})
         return dataclasses.replace(self, job=job, run=run, final_state=final_state)
 
-    def scores_on(self, kept_ids: Tensor, method: str) -> Tensor:
-        """Train on these samples only, and return the scores [n] to prune by in that run; -inf for other samples."""
-        step = self.retrain_on(kept_ids)
-        return load_pruning_scores(step, method).where(step.run.worker_of_n.cpu() >= 0, -torch.inf)
-
 
 # ---- open and train -------------------------------------------------------------------------------------------------
 
 
-def open_stage1(config: PruningConfig, introduce: Introduce | None = None) -> Stage1:
+def open_stage1(config: PruningConfig, introduce: Introduce | None = None, is_replayed: bool = True) -> Stage1:
     """Open the finished stage 1 of a configuration for scoring. Where there is none, it is trained first.
-    ``introduce`` is called before that training.
+    ``introduce`` is called before that training. ``is_replayed``: false where only its last model will be used, so that
+    an older run need not train as it did.
 
     Raises :class:`UsageError` where it is half finished, of another configuration, or, with ``--stage1_dir``, missing.
     """
     config = select_methods(config)
     check_scorable(config)
-    found = open_finished_run(config, introduce)
+    found = open_finished_run(config, introduce, is_replayed)
     folder, run_dir, summary, final = found.folder, found.run_dir, found.summary, found.read_final()
     obstacle = find_scoring_obstacle(found.job, summary, run_dir)
     if obstacle and (needs_derivative(config) or not config.only_explains):
         raise UsageError(obstacle)
     objective = choose_objective(found.config, found.job)
     config = dataclasses.replace(select_methods(found.config), objective=objective)
-    last_centred = Rules.before("has_formula_by_training")
-    if config.rules is None and found.job.execution.rules <= last_centred:  # a program has not resolved its settings
-        config = dataclasses.replace(config, rules=int(last_centred))
     job = dataclasses.replace(found.job, objective=objective)
     warn_of_small_validation(config, job)
     run = RecordedRun(job, summary["rounds"], run_dir, config.memory_gb * 1e9, is_differentiated=False)
     run.set_final(final.tensors)
-    set_outdated_scores_aside(folder, config)
     return Stage1(config, folder, run_dir, job, run, summary, found.final_state)
 
 
@@ -221,7 +209,9 @@ def warn_of_small_validation(config: PruningConfig, job: Job) -> None:
     warn_of_missing_classes(job.dataset, job.train_ids, job.val_ids)
 
 
-def open_finished_run(config: PruningConfig, introduce: Introduce | None = None) -> FinishedRun:
+def open_finished_run(
+    config: PruningConfig, introduce: Introduce | None = None, is_replayed: bool = True
+) -> FinishedRun:
     """Open stage 1 as :func:`open_stage1` does, whether or not its samples can be scored."""
     config = use_model_a(separate_added_checks(config, find_pruning_folder))
     check_packages(config)
@@ -237,6 +227,10 @@ def open_finished_run(config: PruningConfig, introduce: Introduce | None = None)
     with advise_for_stage1(config):
         job = stored.build_job()
         check_same_run(run_dir, job)
+    if is_replayed:
+        check_same_training(run_dir, job)
+    else:
+        check_same_network(run_dir, job)
     add_simple_models(job, run_dir)
     config = recognize_judge(config, folder)
     if config.has_added_checks:
@@ -252,6 +246,8 @@ def advise_for_stage1(config: PruningConfig) -> Iterator[None]:
     """Correct the advice of a training's refusal: in a pruning, --overwrite replaces only stage 2."""
     try:
         yield
+    except CannotGoOn:
+        raise
     except UsageError as error:
         advice = "--overwrite in the command that trained it" if config.stage1_dir else "--stage 1 --overwrite"
         message = re.sub("(?<!--stage 1 )--overwrite", advice, str(error))
@@ -399,12 +395,12 @@ def choose_objective(config: PruningConfig, job: Job) -> str:
     has_classes = job.dataset.task.one_class
     if config.objective == "error" and not has_classes:
         raise UsageError("--objective error needs one class per sample: use --objective loss.")
-    is_error = has_classes and job.execution.rules.is_judged_by_error and not config.loss
+    is_error = has_classes and not config.loss
     return config.objective or ("error" if is_error else "loss")
 
 
 def describe_objective(config: PruningConfig) -> dict[str, str]:
-    """Return what scores refer to, as records have it. (Before format 5 that was always the loss.)"""
+    """Return what scores refer to, as records have it."""
     return {"target": config.target} | ({"objective": "error"} if config.objective == "error" else {})
 
 
@@ -417,7 +413,3 @@ def sheet_of(job: Job, scores_m: np.ndarray) -> tuple[np.ndarray, np.ndarray, np
     if has_rows(data):
         plotted_n = np.array(describe_inputs(data, data.inputs_n), dtype=object)
     return plotted_n, strata_n, scores_m, job.train_ids.numpy(), names
-
-
-warn_of_few_judges = warn_of_small_validation  # its released name
-forward_names(__name__)

@@ -42,7 +42,7 @@ SQUEEZENET_SIDE = 16  # of smaller images, half of its layers see a single pixel
 
 def plan_adaptation(config: Config, task: Task, shape: tuple[int, ...]) -> Adaptation:
     """Return how a run's network is adapted."""
-    if not config.rules_in_force.has_fine_tuning or not is_published(config.model):
+    if not is_published(config.model):
         return {}
     if config.weights:
         return follow_weights(config, task, shape)
@@ -56,7 +56,7 @@ def plan_adaptation(config: Config, task: Task, shape: tuple[int, ...]) -> Adapt
 def plan_frozen(config: Config, shape: tuple[int, ...]) -> Adaptation:
     """Return the published first layer, for which small images are enlarged. timm's networks do that themselves."""
     adaptation = keep_published_stem(config.model)
-    if config.rules_in_force.has_enlarged_frozen and not config.model.startswith("timm:"):
+    if not config.model.startswith("timm:"):
         if max(shape) < (side := choose_side(config)):
             adaptation["side"] = side
     return adaptation
@@ -96,7 +96,7 @@ def follow_weights(config: Config, task: Task, shape: tuple[int, ...]) -> Adapta
 
 def has_fitting_head(config: Config, state: Mapping[str, Tensor], num_outputs: int) -> bool:
     """Return whether the tensors of ``--weights`` include a head for so many outputs."""
-    if config.model.startswith("timm:") and config.rules_in_force.has_one_linear_head:
+    if config.model.startswith("timm:"):
         load(NETWORKS, config.model, "model")  # refuses an unknown name, and names a missing package
         return has_timm_head(state, config.model.removeprefix("timm:"), num_outputs)
     return any(tensor.dim() == 2 and len(tensor) == num_outputs for tensor in state.values())

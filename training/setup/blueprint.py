@@ -18,7 +18,7 @@ from decentralized.utils.user_code import is_own, parse_options, short
 
 
 def plan_network(config: Config, sizes: Mapping[str, int]) -> dict[str, Any]:
-    """Return the name, the rules, the sizes and the options by which a run builds its network.
+    """Return the name, the sizes and the options by which a run builds its network.
 
     If ``--weights`` come from a run of the same network, take them from that run, unless flags say otherwise. Warn
     where the flags do not match the model that the run starts from."""
@@ -48,7 +48,7 @@ def _plan_from_flags(config: Config, sizes: Mapping[str, int]) -> dict[str, Any]
     options = select_taken(config.option, list_takers(networks=[config.model])) if config.option else ()
     return {
         "model": short(config.model) if is_own(config.model) else config.model,
-        "rules": int(config.rules_in_force),
+        "smooth_layers": config.smooth_layers,
         "sizes": dict(sizes),
         "options": parse_options(options),
     }
@@ -64,13 +64,13 @@ def _warn_of_other_smoothness(config: Config, earlier: Mapping[str, Any]) -> Non
 
 
 def _inherit_settings(plan: dict[str, Any], earlier: Mapping[str, Any]) -> dict[str, Any]:
-    """Return a plan with the rules of an earlier run, and with its sizes and options where the plan sets none."""
+    """Return a plan with the smooth layers of an earlier run, and its sizes and options where the plan sets none."""
     earlier_sizes = earlier.get("sizes", {})
     sizes = {name: size for name, size in plan["sizes"].items() if name != "is_frozen"}
     if "heads" in sizes and sizes["heads"] != earlier_sizes.get("heads", 0):
         warn_unmatched(f"it was trained with --heads {earlier_sizes.get('heads', 'at its default')}")
     return plan | {
-        "rules": earlier["rules"],
+        "smooth_layers": plan["smooth_layers"] and earlier.get("smooth_layers", True),
         "sizes": earlier_sizes | sizes,
         "options": earlier.get("options", {}) | plan["options"],
     }
@@ -101,7 +101,7 @@ def describe_blueprint(
     if plan["model"].startswith("hf:") and (description := describe_network(model)) is not None:
         blueprint["hub"] = description
     if config.smooth_layers:
-        blueprint["smooth_layers"] = True
+        blueprint.setdefault("smooth_layers", True)
     if config.trainable == "lora":
         blueprint.setdefault("lora_rank", config.lora_rank)
     if is_own(config.model):  # it may have drawn what is no parameter

@@ -21,17 +21,15 @@ from decentralized.data.tasks.task import Task
 from decentralized.networks import blank, find_head, in_precision, load_model
 from decentralized.networks.architectures.smooth import enlarge_weights
 from decentralized.networks.frozen_parts import list_fixed_statistics, list_shared_tensors, share_frozen_parts
-from decentralized.networks.legacy import initialize_as_pytorch
 from decentralized.networks.lora import add_lora
 from decentralized.networks.own_forms import has_one_logit, try_network
 from decentralized.networks.randomness import hashed, is_random
 from decentralized.networks.trial_pass import check_network, mark_head
-from decentralized.networks.weight_files import start_from
 from decentralized.training.core.data_split import DataSplit, prune_shards, resolve_workers, split_data
 from decentralized.training.core.free_memory import check_room
 from decentralized.training.core.frozen_features import freeze_network, make_last_layer
 from decentralized.training.core.prepared_job import Execution, Job
-from decentralized.training.core.run_identity import check_replay, identify_run
+from decentralized.training.core.run_identity import check_repeated_data, identify_run
 from decentralized.training.core.soft_labels import read_soft_targets
 from decentralized.training.core.start_model import adapt_data, find_start
 from decentralized.training.core.start_row import read_start_row
@@ -63,7 +61,7 @@ from decentralized.utils.errors import UsageError
 from decentralized.utils.process.machine import cores
 from decentralized.utils.random import derive_seed
 from decentralized.utils.registry import NETWORKS, find_built_in
-from decentralized.utils.stored.formats import FORMAT, resolve_network
+from decentralized.utils.stored.formats import FORMAT
 from decentralized.utils.stored.provenance import provenance
 from decentralized.utils.user_code import is_own
 from decentralized.workers.engines.row_layout import shell
@@ -81,8 +79,7 @@ def build(config: Config, execution: Execution | None = None, kept_ids: Tensor |
     Raises :class:`UsageError` if the configuration does not fit the data or the machine, or if processes that train
     together disagree.
     """
-    rules = execution.rules if execution else config.rules_in_force
-    config = resolve_workers(dataclasses.replace(config, rules=int(rules)))
+    config = resolve_workers(config)
     return build_on_split(config, split_data(config), execution, kept_ids)
 
 
@@ -97,12 +94,12 @@ def build_on_split(
     the same on every device, so that they can be sent as they lie in memory."""
     device = find_device(execution.device if execution else config.device)
     warn_of_emulated_amp(config, device)
-    rules, scaling = config.rules_in_force, None
+    scaling = None
     if (start := find_start(config)) is not None:
         adapted, *scaling = adapt_data(config, split.dataset, start)
         split = dataclasses.replace(split, dataset=adapted)
     dataset, task = split.dataset, split.dataset.task
-    check_replay(config, dataset.fingerprint)
+    check_repeated_data(config, dataset.fingerprint)
     shards = prune_shards(config, split, kept_ids)
     if config.finetune and not task.one_class:
         raise UsageError(
@@ -129,7 +126,7 @@ def build_on_split(
         avoid_missing_lstm_kernel(config, models[0])
         warn_of_slow_amp(config, models[0])
     pixels: Any = getattr(models[0], "pixels", None)  # by which the data were normalized that its weights come from
-    if config.pretrained and config.scale and rules.has_imagenet_colours and pixels is not None and start is None:
+    if config.pretrained and config.scale and pixels is not None and start is None:
         mean_C, std_C = map(torch.tensor, pixels)
         samples, test_samples = (
             dataclasses.replace(part, mean_C=mean_C, std_C=std_C) for part in (samples, test_samples)
@@ -156,7 +153,7 @@ def build_on_split(
         threads, used_ids = config.threads or cores(), torch.cat([*split.shards, split.val_ids]).unique()
         all_tests = restore_left_out_tests(test_samples, split)
         frozen, samples, test_features = freeze_network(
-            models[0], samples, all_tests, used_ids, threads, config.quiet, device, rules, split.measure_features,
+            models[0], samples, all_tests, used_ids, threads, config.quiet, device, split.measure_features,
             is_mixed=config.has_bfloat16_features,
         )  # fmt: skip
         if split.corrections is not None and all_tests is not test_samples:
@@ -165,7 +162,7 @@ def build_on_split(
         test_samples = test_features
         models = [make_last_layer(model, frozen) for model in models]
         inputs_4 = samples.plain(used_ids[:4])[0].to(next(models[0].parameters()).dtype)
-    if rules.has_shared_frozen and config.stages == 1 and len(models) == 1:
+    if config.stages == 1 and len(models) == 1:
         share_frozen_parts(models[0])
         if shared := frozen.body.state_dict() if frozen else list_shared_tensors(models[0]):
             shared_digest = digest_tensors(shared)
@@ -280,7 +277,6 @@ def make_topology(config: Config, dataset: Dataset, owners: list[int] | None) ->
         derive_seed(config.seed, "topology") % 2**32,
         is_pushed=find_built_in(config.protocol) == "pushsum",
         path=config.topology_file,
-        rules=config.rules_in_force,
         **select_group(config, ShapeFlags),
         positions_NX=None if positions is None else positions[owners].numpy(),
     )
@@ -301,10 +297,8 @@ def make_networks(
         for model in models:  # LoRA leaves out the last layer, which a user may have listed anywhere
             mark_head(model, blank(model, shape))
     fresh: list[list[str]] = [[]]
-    if config.weights and config.rules_in_force.has_kept_meaning:
+    if config.weights:
         fresh = [load_weights(config, model, start_of(config.seed, k)) for k, model in enumerate(models)]
-    elif config.weights:
-        fresh = [start_from(model, config.weights) for model in models]
     if config.trainable == "lora":
         if config.model in NETWORKS and not (config.pretrained or config.weights or find_start(config)):
             warnings.warn("--trainable lora keeps random weights: add --pretrained or --weights", stacklevel=2)
@@ -326,25 +320,23 @@ def make_network(
 ) -> nn.Module:  # fmt: skip
     """Return the network that worker k of a run of this seed starts from."""
     start = start_of(seed, k)
-    plan, rules = plan_network(config, sizes_of(config, vocabulary)), config.rules_in_force
+    plan = plan_network(config, sizes_of(config, vocabulary))
     model = load_model(
         config.model, task.num_outputs, shape, config.pretrained, seed=start, sizes=plan["sizes"],
-        smooth=config.smooth_layers, rules=plan["rules"], form=form, options=plan["options"],
+        smooth=plan["smooth_layers"], form=form, options=plan["options"],
         adaptation=plan_adaptation(config, task, shape),
         is_from_scratch=not config.weights and config.trainable == "all",
     )  # fmt: skip
     if find_start(config) is not None:
         return lengthen_texts(find_continued_blueprint(config), model, task.num_outputs, shape)
-    if not rules.has_own_smooth_weights and config.model == "cnn_smooth":
-        initialize_as_pytorch(model, start)
-    if config.smooth_layers and not config.pretrained and rules.has_enlarged_weights:
+    if config.smooth_layers and not config.pretrained:
         enlarge_weights(model, blank(model, shape))
     return model
 
 
 def warn_of_large_rate(config: Config) -> None:
     """Warn where a network with a learning rate of its own takes several times larger steps, as under a recipe."""
-    own = OF_NETWORKS.get(resolve_network(config.model, config.rules_in_force))
+    own = OF_NETWORKS.get(config.model)
     margin = 4.0
     if is_fine_tuning(vars(config)):
         margin = 1.5  # at twice its rate, a ResNet18 fell back to chance
@@ -367,7 +359,7 @@ def start_of(seed: int, k: int = 0) -> int:
 def sizes_of(config: Config, vocabulary: int) -> dict[str, int]:
     """Return the sizes that a network is asked for beside the shape of its samples."""
     sizes = {"vocabulary": vocabulary, **select_group(config, SizeFlags)}
-    if config.model.startswith("timm:") and config.pretrained and config.rules_in_force.has_published_use:
+    if config.model.startswith("timm:") and config.pretrained:
         # It then sees images at the size of its weights, unless a flag says another.
         sizes["is_frozen"] = config.trainable != "all" and config.image_size is None
     return {name: size for name, size in sizes.items() if size}
@@ -378,9 +370,8 @@ def seed_dropout(config: Config, model: nn.Module, inputs_4: Tensor) -> None:
     in a way that no seed decides."""
     if not is_random(model, inputs_4):  # asked first: it loads nothing, and most networks draw nothing
         return
-    if config.rules_in_force.has_seeded_dropout:
-        hashed(model, inputs_4)
-    if not config.rules_in_force.has_seeded_dropout or is_random(model, inputs_4):
+    hashed(model, inputs_4)
+    if is_random(model, inputs_4):
         raise UsageError(
             f"{config.model} is not reproducible: a layer draws its own random numbers or counts its calls. Use "
             "PyTorch's dropout, attention and stochastic depth, which follow --seed, and remove other random layers."

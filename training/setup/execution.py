@@ -43,9 +43,8 @@ def configure_torch(config: Config) -> None:
     make_cudnn_deterministic()
     undo_at_end(partial(torch.backends.mha.set_fastpath_enabled, torch.backends.mha.get_fastpath_enabled()))
     torch.backends.mha.set_fastpath_enabled(False)  # attention's kernel for evaluation has no derivative
-    if config.rules_in_force.has_plain_convolutions:  # networks/kernels.py has the reason
-        (had_nnpack,) = torch.backends.nnpack.set_flags(False)
-        undo_at_end(partial(torch.backends.nnpack.set_flags, had_nnpack))
+    (had_nnpack,) = torch.backends.nnpack.set_flags(False)  # networks/kernels.py has the reason
+    undo_at_end(partial(torch.backends.nnpack.set_flags, had_nnpack))
 
 
 def find_device(name: str) -> torch.device:
@@ -123,7 +122,7 @@ def warn_of_emulated_amp(config: Config, device: torch.device) -> None:
 
 def choose_layout(config: Config, model: nn.Module) -> bool | None:
     """Return ``--channels_last``, or False if it is unsafe. That holds on a GPU too, since the CPU tries the layout."""
-    if not config.rules_in_force.has_safe_layout or not list_narrow_strided_layers(model):
+    if not list_narrow_strided_layers(model):
         return config.channels_last
     if config.channels_last:
         reason = "in that layout, PyTorch can crash on this network's strided 1x1 convolution of few channels"
@@ -145,7 +144,7 @@ def choose_new_execution(config: Config, model: nn.Module, samples: Samples, bat
     if config.engine == "auto":
         engine = adapt_engine(engine, device.type, may_record=not config.ledger)  # a signed run cannot fall back
     parts = choose_batch_parts(config, model, samples, batches, engine, threads * processes)
-    return Execution(name_device(device), engine, threads, channels_last, parts, config.rules_in_force)
+    return Execution(name_device(device), engine, threads, channels_last, parts)
 
 
 def name_device(device: torch.device) -> str:
@@ -212,7 +211,6 @@ def make_engine(config: Config, model: nn.Module, execution: Execution, may_pad_
         autocast_of(config), execution.batch_parts, may_pad_rows,
     )  # fmt: skip
     engine.may_fall_back = config.engine == "auto" and not config.ledger
-    engine.has_cast_cache = not execution.rules.has_own_casts
     if engine.batched or config.dp_noise is not None:  # fused attention cannot be batched
         undo_at_end(partial(torch.backends.cuda.enable_flash_sdp, torch.backends.cuda.flash_sdp_enabled()))
         torch.backends.cuda.enable_flash_sdp(False)

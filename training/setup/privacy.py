@@ -32,9 +32,8 @@ def privacy_of(config: Config) -> Privacy | None:
 
 
 def by_chance(config: Config) -> bool:
-    """Whether samples are drawn into batches by chance: those of private runs. (Those of older rules went through
-    their shards in passes.)"""
-    return config.dp_noise is not None and config.rules_in_force.has_batches_by_chance
+    """Whether samples are drawn into batches by chance: those of private runs."""
+    return config.dp_noise is not None
 
 
 def check_accountant(config: Config) -> None:

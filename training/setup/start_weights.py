@@ -40,7 +40,6 @@ from decentralized.utils.config.network_defaults import HUB_ADAM_GAIN, HUB_FEATU
 from decentralized.utils.errors import name_flag
 from decentralized.utils.process.progress import say_once
 from decentralized.utils.registry import NETWORKS
-from decentralized.utils.stored.formats import FORMAT, Rules
 from decentralized.utils.user_code import is_own
 
 MANY_CLASSES = 100  # a network that was published with more, such as ImageNet's, is expected to get a new last layer
@@ -51,7 +50,7 @@ def load_weights(config: Config, model: nn.Module, seed: int) -> list[str]:
     trained further under ``--trainable lora`` of their rank, and else added to their layers. ``seed``: of new ones."""
     path = Path(str(config.weights))
     start = find_meaning_of_weights(config)
-    state = read_weights(path, model, has_meaning=start is not None, rules=config.rules_in_force)
+    state = read_weights(path, model, has_meaning=start is not None)
     is_of_user = is_own(config.model) or callable(NETWORKS.get(config.model))
     if start is None and is_of_user and config.scale and not config.quiet:
         say_once("the inputs are standardized: if these weights were trained on unchanged inputs, add --no-scale")
@@ -64,7 +63,7 @@ def load_weights(config: Config, model: nn.Module, seed: int) -> list[str]:
             state = weight_files.merge_lora(state, model)
 
     is_convolutional = any(isinstance(layer, nn.Conv2d) for layer in model.modules())
-    if config.rules_in_force.has_fine_tuning and is_published(config.model) and is_convolutional:
+    if is_published(config.model) and is_convolutional:
         fit_channels(state, model)
 
     head = weight_files.find_plain_head(model)
@@ -106,13 +105,12 @@ def lengthen_texts(blueprint: Mapping[str, Any], model: nn.Module, outputs: int,
     return longer
 
 
-def read_weights(path: Path, model: nn.Module, has_meaning: bool, rules: int = FORMAT) -> dict[str, Tensor]:
+def read_weights(path: Path, model: nn.Module, has_meaning: bool) -> dict[str, Tensor]:
     """Return the weights in a file, under the names that they have in a network."""
     state = weight_files.read_state(path)
     weights = {key: one for key, one in state.items() if not has_meaning or key not in IN_STATE}
-    if Rules(rules).has_updated_names:
-        weights = update_names(weights, model)
-    if Rules(rules).has_unwrapped_weights and not has_meaning:
+    weights = update_names(weights, model)
+    if not has_meaning:
         weights = dict(weight_files.unwrap_names(weights, model))
     weights = weight_files.align_names(weights, model)
     for name, module in model.named_modules():

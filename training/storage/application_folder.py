@@ -20,7 +20,6 @@ from decentralized.training.storage.resolve import resolve_config
 from decentralized.training.storage.run_folder import find_run_folder, lock_run_folder
 from decentralized.training.storage.stored_run import check_same_data, compare_settings, is_continued
 from decentralized.utils.args import Config
-from decentralized.utils.config.from_record import find_rules
 from decentralized.utils.config.parser import Given
 from decentralized.utils.process.command import explain_interrupt
 from decentralized.utils.process.pending_results import ResultsMissing, run_each
@@ -36,23 +35,22 @@ R = TypeVar("R")
 
 @contextlib.contextmanager
 def open_results(config: C, given: Given, application: str) -> Iterator[tuple[C, Path]]:
-    """Lock the folder of the results, and yield it with the configuration, which follows the defaults and rules by
-    which stored results began. Raises :class:`UsageError` where they have other settings, or where neither ``--resume``
-    nor ``--overwrite`` is given."""
+    """Lock the folder of the results, and yield it with the configuration. Raises :class:`UsageError` where stored
+    results have other settings, or where neither ``--resume`` nor ``--overwrite`` is given."""
     config = resolve_config(config, given, lambda one: find_run_folder(one.training()) / application)
     folder = find_run_folder(config.training()) / application
     with lock_run_folder(folder.parent), explain_interrupt("finished runs are kept, and --resume continues"):
         try:
-            yield use_stored_rules(config, folder), folder
+            check_stored_results(config, folder)
+            yield config, folder
         except ResultsMissing as missing:
             if not config.resume:
                 missing.again += " with --resume" + " instead of --overwrite" * config.overwrite
             raise
 
 
-def use_stored_rules(config: C, folder: Path) -> C:
-    """Return the configuration with the rules by which the results in a folder began, of one seed or of several. Raises
-    :class:`UsageError` as :func:`open_results` does."""
+def check_stored_results(config: Config, folder: Path) -> None:
+    """Raise :class:`UsageError` as :func:`open_results` does, for the results of one seed or of several."""
     paths = [run.config_path for run in (RunFolder(folder), *RunFolder(folder).list_seeds())]
     stored = [path for path in paths if path.is_file() and is_continued(config, path.parent)]
     for path in stored:
@@ -61,7 +59,6 @@ def use_stored_rules(config: C, folder: Path) -> C:
         if path.parent != folder:
             settings["seed"] = config.seed
         compare_settings(config, path.parent, {"files": {}, **record, "config": settings})
-    return dataclasses.replace(config, rules=find_rules(read_record(stored[0]))) if stored else config
 
 
 def run_seeds(work: Callable[[C, Path], R], config: C, folder: Path) -> list[R]:

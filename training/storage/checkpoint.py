@@ -232,11 +232,9 @@ def latest(folder: Path, run: str | None = None) -> Checkpoint | None:
     return None
 
 
-def bind_states(
-    folder: Path, run: str, before: str = "", upgrade: Callable[[Any], dict[str, Tensor]] = dict
-) -> None:
-    """Write the states in ``folder`` that belong to no run, or to the run ``before``, as those of ``run``. Damaged ones
-    stay: they are reported where they are read. ``upgrade`` returns their tensors as they are written today."""
+def bind_states(folder: Path, run: str, before: str) -> None:
+    """Write the states in ``folder`` that belong to the run ``before`` as those of ``run``. Damaged ones stay:
+    they are reported where they are read."""
     for path in stored(folder):
         try:
             found = read(path)
@@ -244,7 +242,7 @@ def bind_states(
             continue
         if found.run != before:
             continue
-        written = write(folder, dataclasses.replace(found, run=run, tensors=upgrade(found.tensors)), keep=None)
+        written = write(folder, dataclasses.replace(found, run=run), keep=None)
         for part in parts_of(path):
             if part != written:
                 part.unlink()

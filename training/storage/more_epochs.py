@@ -18,6 +18,7 @@ from decentralized.training.setup.build import change_length, describe
 from decentralized.training.storage import checkpoint
 from decentralized.training.storage.checkpoint import bind_states
 from decentralized.training.storage.run_folder import list_derived_files
+from decentralized.training.storage.same_run import check_same_training
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.progress import say
 from decentralized.utils.stored.folder_reader import RunFolder
@@ -52,6 +53,7 @@ def lengthen_run(job: Job, run_dir: Path, epochs: float) -> Job:
         )
     if distributed.run_on_rank_0(lambda: read_json(RunFolder(run_dir).config_path)["config"].get("ledger")):
         raise UsageError(f"{run_dir} has a ledger, which cannot be extended: start a longer run with --run_name NAME.")
+    check_same_training(run_dir, job)
     longer = change_length(job, epochs, config.restarts)
     before, now = ([one.learning_rate(r, protocol.rounds(one)) for r in range(rounds)] for one in (job, longer))
     if before != now or config.final_average:  # which is made at the end of each part

@@ -26,8 +26,8 @@ from decentralized.utils.config.from_record import file_digests
 from decentralized.utils.errors import UsageError, name_flag
 from decentralized.utils.process.progress import say_once
 from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.legacy import check_length, upgraded
-from decentralized.utils.stored.run_files import read_json, read_record
+from decentralized.utils.stored.run_files import read_record
+from decentralized.utils.stored.upgrade import read_run_config
 from decentralized.workers.parallel import distributed
 
 C = TypeVar("C", bound=Config)
@@ -137,9 +137,7 @@ def advise_other_run(config: Config, run_dir: Path) -> str:
 def read_run_record(run_dir: Path) -> dict[str, Any]:
     """Return config.json of a run as today's versions write it. Raises :class:`UsageError` where it is damaged."""
     path = RunFolder(run_dir).config_path
-    record = upgraded(path, read_json(path))
-    if not RunFolder(run_dir).is_finished:
-        check_length(path, record)
+    record = read_run_config(path)
     try:
         Execution(**record["execution"])
         lengths = [record["config"]["epochs"], *record["config"].get("restarts", ())]
@@ -236,7 +234,7 @@ def check_other_seeds(config: Config) -> None:
     own = {run.stage1.config_path for run in folder.locate_seeds(config.seed, config.seeds)}  # compared when opened
     for path in sorted({stage.config_path for stage in folder.list_first_stages()} - own):
         try:
-            record = read_json(path)
+            record = read_run_config(path)
             now = use_stored_length(config, record["config"]) if config.resume else config
             other = [name for name in list_other_settings(now, record) if name != "seed"]
         except (UsageError, KeyError, TypeError, AttributeError):

@@ -3,15 +3,12 @@ Nothing here loads PyTorch, so that --help is quick."""
 
 from __future__ import annotations
 
-import importlib
 from typing import TYPE_CHECKING
 
-from decentralized.former_names import forward_names
 from decentralized.utils.config.fields import fix_order
 
-# The order of the released flags is that of the parts of a run's name, and of positional arguments. New flags need no
-# entry: they follow.
-RELEASED = """
+# The order of the flags is that of the parts of a run's name. New flags need no entry: they follow.
+NAME_ORDER = """
     dataset_name dataset_path image_size image_fit history horizon target_column sites date_order decimal_mark
     find_missing sound_seconds sample_rate tokenizer vocabulary context text_column label_column owner_column
     node_datasize download val_fraction max_train augment flip_labels worker_flips bad_data drop_samples keep_samples
@@ -23,19 +20,11 @@ RELEASED = """
     buffer_size chain_order policy speed_spread step_ms latency_ms bandwidth_mbps finetune finetune_head epochs
     batch_size lr optimizer momentum beta2 eps class_weights wd scheduler gamma warmup_step milestones restarts
     max_rounds patience min_delta dp_noise dp_clip dp_delta device amp tf32 dtype seed seeds deterministic threads
-    engine channels_last batch_parts rules stages microbatches schedule split_labels split_at protocol results_dir
-    run_name config resume overwrite checkpoint_every eval_every plots compare_alone log tensorboard ledger ledger_keys
+    engine channels_last batch_parts stages microbatches schedule split_labels split_at protocol results_dir
+    run_name config resume overwrite checkpoint_every eval_every plots compare_alone log ledger ledger_keys
     ledger_every ledger_states quiet
 """
 if TYPE_CHECKING:
     InOrder = object
 else:
-    InOrder = fix_order(RELEASED)
-
-
-def may_weigh_owners(flags: dict[str, object]) -> bool:
-    """Serve released programs. former_names.txt cannot, since that would load the presets with this package."""
-    return bool(importlib.import_module(f"{__name__}.former_defaults").may_weigh_owners(flags))
-
-
-forward_names(__name__)
+    InOrder = fix_order(NAME_ORDER)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from decentralized.utils.config.conditions import (
-    MAY_FAIL,
+    EXCHANGED,
     SENDS,
     SEVERAL,
     WITHOUT_SERVER,
@@ -238,11 +238,11 @@ class FaultFlags:
 
     absent_workers: float = flag(
         0.0, help="share of the workers that are absent in each round, chosen at random. An absent worker neither "
-        "trains nor communicates", check=BELOW_ONE, when=MAY_FAIL,
+        "trains nor communicates", check=BELOW_ONE, when=EXCHANGED,
     )
     lost_messages: float = flag(
         0.0, help="share of the graph's links that fail in each round, chosen at random. A link fails in both "
-        "directions", check=BELOW_ONE, when=(MAY_FAIL, SEVERAL),
+        "directions", check=BELOW_ONE, when=(EXCHANGED, SEVERAL),
     )
     aggregation: str = flag(
         "mean", help="how a worker combines its neighbours' parameters with its own. 'mean' is the weighted average. "

@@ -9,7 +9,6 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from decentralized.former_names import forward_names
 from decentralized.utils.config.network_defaults import QUICK_NETWORKS, is_fine_tuning
 from decentralized.utils.registry import get_reader_name
 
@@ -33,6 +32,3 @@ def may_augment_photos(flags: Mapping[str, Any]) -> bool:
     """Return whether ``--augment auto`` would augment the colour images of a run."""
     is_auto = flags.get("augment", "auto") == "auto"
     return is_auto and flags.get("trainable") != "head" and get_reader_name(flags.get("dataset_name")) in NATURAL_IMAGES
-
-
-forward_names(__name__)

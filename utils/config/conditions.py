@@ -60,10 +60,6 @@ STEPS = When(lambda c: c.protocol != "ridge", "--protocol ridge makes no steps")
 SENDS = When(lambda c: find_built_in(c.protocol) != "local", "--protocol local has no communication")
 WITHOUT_SERVER = only("protocol", *SERVERLESS)
 EXCHANGED = only("protocol", "gossip", "qg", "d2", "tracking")
-MAY_FAIL = When(
-    lambda c: EXCHANGED.counts(c) or (has_flags_of(c, "diloco") and not c.rules_in_force.has_reliable_diloco),
-    EXCHANGED.needs,
-)
 
 
 # ---- options of the user's code ----------------------------------------------------------------------------

@@ -29,7 +29,6 @@ SERIES = When(lambda c: get_reader_name(c.dataset_name) in ("air", "timeseries")
 OWN_SERIES = When(lambda c: get_reader_name(c.dataset_name) == "timeseries", "it needs --dataset_name timeseries")
 TEXT = When(lambda c: get_reader_name(c.dataset_name) == "text", "it applies to texts")
 TABLE = When(lambda c: is_table_data(c.dataset_name), "it applies to tables")
-DESCRIBED = When(lambda c: c.rules_in_force.has_described_columns, "the run follows an older format (add --rules 8)")
 CELLS = When(lambda c: TABLE.counts(c) or OWN_SERIES.counts(c), "it applies to your own tables and time series")
 TABLE_OR_TEXT = When(lambda c: TABLE.counts(c) or TEXT.counts(c), "it applies to tables and texts")
 LABELLED = When(
@@ -168,7 +167,7 @@ class TargetFlags:
     label_kind: str | None = flag(
         None, help="for tables and texts: the task. 'classes' means classification, and 'value' means regression "
         "(default: regression if the labels have fractions or more than 20 different numbers)",
-        choices=("classes", "value"), when=DESCRIBED,
+        choices=("classes", "value"),
     )
 
 
@@ -178,23 +177,23 @@ class DescriptionFlags:
 
     columns: str | None = flag(
         None, help="for tables: CSV file that sets the kind and the notation of each column, such as an edited copy of "
-        "a run's columns.csv", metavar="FILE", marks="file", when=(TABLE, DESCRIBED),
+        "a run's columns.csv", metavar="FILE", marks="file", when=TABLE,
     )
     ignore_columns: tuple[str, ...] = flag(
-        (), help="for tables and texts: columns to leave out", when=(TABLE_OR_TEXT, DESCRIBED)
+        (), help="for tables and texts: columns to leave out", when=TABLE_OR_TEXT
     )
     category_columns: tuple[str, ...] = flag(
         (), help="for tables: columns to read as categories even if they hold numbers, such as postal codes",
-        when=(TABLE, DESCRIBED),
+        when=TABLE,
     )
     group_column: str | None = flag(
         None, help="for tables: column that identifies a person or another group of rows. The rows of a group stay "
-        "together when the test and validation sets are drawn", metavar="NAME", when=(TABLE, DESCRIBED),
+        "together when the test and validation sets are drawn", metavar="NAME", when=TABLE,
     )
     missing_values: tuple[str, ...] = flag(
         (), help="for tables: cell contents that mean a missing value. They replace the usual list (?, NA, NaN, null "
         "and similar). With '', only empty cells are missing. For texts it applies to the labels",
-        when=(TABLE_OR_TEXT, DESCRIBED),
+        when=TABLE_OR_TEXT,
     )
 
 

@@ -6,13 +6,11 @@ import math
 from collections.abc import Mapping
 from typing import Any
 
-from decentralized.former_names import forward_names
 from decentralized.utils.args import Config
 from decentralized.utils.config.preset_conditions import is_preference
 from decentralized.utils.config.presets import RECIPES
 from decentralized.utils.errors import name_flag
 from decentralized.utils.process.progress import say_once
-from decentralized.utils.stored.formats import FORMAT, Rules
 
 TABLE_EPOCHS, FEWEST_STEPS, MOST_STEPS = 100, 150, 2000  # measured in docs/measurements/networks-results.md
 WIDE_COLUMNS = 40  # a wide table has at least so many,
@@ -29,7 +27,7 @@ def find_defaults(given: Mapping[str, Any]) -> tuple[dict[str, Any], dict[str, A
 def choose_concentration(given: Mapping[str, Any], recorded: Mapping[str, Any]) -> dict[str, Any]:
     """Return a given ``--alpha`` as the concentration of a recorded run with the partition ``preference``."""
     flags = {**recorded, **given}
-    if is_preference(flags) and "alpha" in given and Rules(flags.get("rules") or FORMAT).has_alpha_for_preference:
+    if is_preference(flags) and "alpha" in given:
         return {"concentration": given["alpha"]}
     return {}
 
@@ -59,6 +57,3 @@ def describe_recipe(given: Mapping[str, Any]) -> str | None:
     final = Config.apply_presets(given).final
     flags = [f"{name_flag(flag)} {final[flag]}" for flag in RECIPES[name] if flag in final and flag not in given]
     return f"--recipe {name} stands for {' '.join(flags)}"
-
-
-forward_names(__name__)

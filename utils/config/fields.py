@@ -22,7 +22,6 @@ from typing import Any, TypeVar, dataclass_transform
 from decentralized.utils.errors import UsageError, name_flag, unknown_name
 from decentralized.utils.files import check_text
 from decentralized.utils.registry import also_taken, knows
-from decentralized.utils.stored.formats import FORMAT
 
 G = TypeVar("G")
 Check = tuple[Callable[[Any], bool], str]
@@ -42,7 +41,6 @@ HERTZ: Check = (lambda v: 1000 <= v <= 384_000, "must be from 1,000 to 384,000 H
 VOCABULARY: Check = (lambda v: 300 <= v <= 1_000_000, "must be from 300 to 1,000,000 tokens")
 SHARE: Check = (lambda v: 0 < v <= 1, "must be above 0 and at most 1")
 BITS: Check = (lambda v: 2 <= v <= 16, "must be from 2 to 16")
-RULES: Check = (lambda v: 1 <= v <= FORMAT, f"must be from 1 to {FORMAT}")
 SEEDS: Check = (lambda v: 1 <= v <= 10_000, "must be from 1 to 10000")  # more are a mistake in typing, days later
 
 

@@ -20,7 +20,7 @@ from decentralized.utils.errors import UsageError, name_flag, unknown_name
 from decentralized.utils.files import parse_json, read_bytes
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.formats import check_format
-from decentralized.utils.stored.legacy import check_length, upgraded
+from decentralized.utils.stored.upgrade import upgrade_record
 from decentralized.utils.user_code import file_of, is_own
 
 if TYPE_CHECKING:
@@ -68,21 +68,13 @@ def read_recorded(path: str) -> dict[str, dict[str, Any]]:
                 f"{path} is one owner's part of a team's run, which cannot be repeated without the others: its labels "
                 "are checked in label_check.csv, and 'python -m peers score' scores its samples."
             )
-        check_length(Path(path), content)
-        content = upgraded(Path(path), content)
-        if "identity" in content and "execution" not in content:
-            content["config"] = {**content["config"], "rules": find_rules(content)}
+        content = upgrade_record(content)
         parts = {name: dict(content.get(name, {})) for name in ("config", "execution", "files")}
         return parts | ({"origins": dict(content["origins"])} if "origins" in content else {})
     except UsageError:
         raise
     except (ValueError, AttributeError, KeyError, TypeError) as error:
         raise UsageError(f"--config {path} is not a recorded config.json: {error}.") from error
-
-
-def find_rules(record: dict[str, Any]) -> int:
-    """Return the rules by which the results of an application began: its config.json records no execution."""
-    return record["config"].get("rules") or record.get("format", 2)
 
 
 def stage1_at(named: str) -> Path:
@@ -99,9 +91,7 @@ def recorded_fields(source: str, record: dict[str, dict[str, Any]], config_class
     values, execution = dict(record["config"]), dict(record["execution"])
     if execution.get("engine") == "graph" and values.get("engine") == "auto":
         del execution["engine"]  # chosen for a GPU, which may not be here
-    if execution:
-        execution = {"batch_parts": 1, "rules": 2, **execution}  # older versions cut no batches, and say no rules
-    names = ("engine", "threads", "channels_last", "batch_parts", "rules")
+    names = ("engine", "threads", "channels_last", "batch_parts")
     values |= {name: execution[name] for name in names if name in execution}
     hints, here = read_type_hints(config_class), marked(config_class, "here")
     unknown = sorted(set(values) - set(hints))

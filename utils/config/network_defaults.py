@@ -7,11 +7,9 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
-from decentralized.former_names import forward_names
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.command import compute_once
 from decentralized.utils.registry import NETWORKS, PRETRAINED, RECOGNITION, get_reader_name, load
-from decentralized.utils.stored.formats import FORMAT, Rules
 
 # The hub's families with BatchNorm learn better with the general defaults than with those of a fine-tuning.
 BATCH_NORM_FAMILIES = re.compile(r"resnet|regnet|mobilenet|mobilevit|efficientnet|levit", re.IGNORECASE)
@@ -28,7 +26,7 @@ def is_published(model: str) -> bool:
 
 def is_fine_tuning(flags: Mapping[str, Any]) -> bool:
     """Return whether these flags train a whole published network from its weights, or continue such a training."""
-    if not Rules(flags.get("rules") or FORMAT).has_fine_tuning or flags.get("trainable", "all") != "all":
+    if flags.get("trainable", "all") != "all":
         return False
     model = str(flags.get("model"))
     if meaning := getattr(NETWORKS.get(model), "meaning", None):  # the run.model of an earlier run
@@ -43,22 +41,17 @@ def is_fine_tuning(flags: Mapping[str, Any]) -> bool:
 
 def is_hub_fine_tuning(flags: Mapping[str, Any]) -> bool:
     """Return whether these flags train a whole image network of the hub from its weights, at a small rate."""
-    if not Rules(flags.get("rules") or FORMAT).has_hub_fine_tuning or not str(flags.get("model")).startswith("hf:"):
+    if not str(flags.get("model")).startswith("hf:"):
         return False
     has_texts = get_reader_name(flags.get("dataset_name")) == "text"
     if flags.get("trainable") != "all" or not flags.get("pretrained", True) or has_texts:
         return False
-    return not BATCH_NORM_FAMILIES.search(read_hub_family(flags["model"], Rules(flags.get("rules") or FORMAT)))
+    return not BATCH_NORM_FAMILIES.search(read_hub_family(flags["model"]))
 
 
-def read_hub_family(model: str, rules: Rules) -> str:
-    """Return the family in the configuration of a hub's network. Up to format 16, its name stands for that."""
-    if not rules.has_family_by_content:
-        return Path(model).name
+def read_hub_family(model: str) -> str:
+    """Return the family in the configuration of a hub's network."""
     try:
         return compute_once("family of the network", model, lambda: load(NETWORKS, model, "model").family)
     except UsageError:  # said where the network is built
         return ""
-
-
-forward_names(__name__)

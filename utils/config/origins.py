@@ -11,7 +11,7 @@ from typing import Any, NamedTuple
 from decentralized.utils.args import Config
 from decentralized.utils.config.augmentation import resolve_augmentation
 from decentralized.utils.config.conditions import without_effect
-from decentralized.utils.config.legacy import guess_is_default
+from decentralized.utils.config.guessed_origins import guess_is_default
 from decentralized.utils.config.parser import read_source
 from decentralized.utils.config.preset_conditions import ProvisionalName
 from decentralized.utils.config.preset_loop import Preset, Situation
@@ -52,7 +52,7 @@ def trace_presets(config: Config) -> Situation | None:
             return Config.apply_presets(second_flags)
     if recorded:
         return None
-    return command.apply_presets({**given, "rules": config.rules})  # a stored run may have chosen older rules
+    return command.apply_presets(given)
 
 
 def find_origins(config: Config) -> dict[str, str] | None:

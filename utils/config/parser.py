@@ -20,13 +20,13 @@ from decentralized.utils.args import Config
 from decentralized.utils.config.conditions import check_given, check_options, drop_unused_options
 from decentralized.utils.config.defaults import choose_concentration, describe_recipe
 from decentralized.utils.config.fields import GROUPS, OPTION, declared, read_type_hints
-from decentralized.utils.config.from_record import read_recorded, recorded_fields, recorded_files, stage1_at
+from decentralized.utils.config.from_record import read_recorded, recorded_fields, recorded_files
+from decentralized.utils.config.named_run import find_record, locate_named_run
 from decentralized.utils.config.second_network import divide_flags
 from decentralized.utils.config.suggestions import suggest_flag
 from decentralized.utils.errors import USER_NAMES, UsageError, name_flag, spell_flags
 from decentralized.utils.process.progress import say_once
 from decentralized.utils.registry import also_taken, spell_dataset
-from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.user_code import allow, format_options, is_own
 
 C = TypeVar("C", bound=Config)
@@ -244,12 +244,6 @@ class _Boolean(argparse.Action):
         setattr(namespace, self.dest, value != negated)
 
 
-def _stage1_record(given: Mapping[str, Any]) -> str | None:
-    """The config.json of the run that ``--stage1_dir`` names, where there is one."""
-    path = RunFolder(stage1_at(given.get("stage1_dir") or "")).config_path
-    return str(path) if given.get("stage1_dir") and path.is_file() else None
-
-
 def add_flags(parser: Parser, config_class: type[Config], has_overview: bool = False) -> None:
     """All flags of a configuration in their groups, a command's own groups and the common flags first."""
     fields, hints = dataclasses.fields(config_class), read_type_hints(config_class)
@@ -304,13 +298,13 @@ def read_flags(config_class: type[Config], argv: Sequence[str] | None, descripti
 
 
 def as_flags(config_class: type[Config], given: Given) -> Mapping[str, Any]:
-    """Return flags that may still be the words of a command line, as programs pass them."""
+    """Return flags that may still be the words of a command line."""
     return given if isinstance(given, Mapping) else read_flags(config_class, given, "")
 
 
 def read_source(config_class: type[Config], given: Mapping[str, Any]) -> tuple[dict[str, Any], dict[str, str] | None]:
     """Return the settings of the record that the flags name, if any, and their origins if it has them."""
-    source = given.get("config") or _stage1_record(given)
+    source = find_record(config_class, given)
     if source is None:
         return {}, None
     record = read_recorded(source)
@@ -321,7 +315,7 @@ def make_config(config_class: type[C], given: Mapping[str, Any], varied: bool = 
     """Return the configuration of the ``given`` flags, with the defaults or the record that they imply. ``varied``:
     what comes out is changed before it is run, so whether a flag counts is not known yet. Raises :class:`UsageError` on
     bad values and where flags contradict each other; warns of flags that do nothing."""
-    source = given.get("config") or _stage1_record(given)
+    source = find_record(config_class, given)
     if source is None:
         given = divide_flags(given, recorded={})
         config = config_class(**config_class.choose_defaults(given), **given)
@@ -329,8 +323,10 @@ def make_config(config_class: type[C], given: Mapping[str, Any], varied: bool = 
             say_once(recipe)
     else:
         record = read_recorded(source)
-        flag = name_flag("config" if "config" in given else "stage1_dir")
-        recorded = recorded_fields(f"{flag} {source}", record, config_class)
+        flag = next(name for name in ("config", "stage1_dir", "run_name") if given.get(name))
+        recorded = recorded_fields(f"{name_flag(flag)} {source}", record, config_class)
+        if flag == "run_name":
+            recorded |= locate_named_run(config_class, given)
         given = divide_flags(given, recorded, record.get("origins"))
         recorded |= choose_concentration(given, recorded)
         if "config" not in given and record["config"].get("engine") == "auto" and recorded.get("batch_parts") == 1:
@@ -341,7 +337,7 @@ def make_config(config_class: type[C], given: Mapping[str, Any], varied: bool = 
             recorded.pop("choose_ratio", None)  # which would choose it
         if given.keys() & {"pruning_algorithm", "audit", "smoothness", "sweep", "edges", "explain"}:
             recorded.pop("wrong_labels", None)  # which uses no scores
-        if "config" not in given:  # what is asked of the run is not what was asked of it before
+        if "config" not in given and not config_class.application:  # its last pruning is not asked for again
             recorded = {name: value for name, value in recorded.items() if name in Config.__dataclass_fields__}
         if given.keys() & {"protocol", "model"} and recorded.get("option"):
             replaced = config_class(**{**recorded, **given, "option": recorded["option"]})

@@ -11,17 +11,7 @@ from decentralized.utils.config.network_defaults import QUICK_NETWORKS, is_fine_
 from decentralized.utils.config.preset_loop import Computed, Situation
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.command import compute_once
-from decentralized.utils.registry import (
-    NETWORKS,
-    RECOGNITION,
-    SERVERLESS,
-    find_built_in,
-    get_reader_name,
-    is_table_data,
-    knows,
-    load,
-)
-from decentralized.utils.stored.formats import FORMAT, Rules
+from decentralized.utils.registry import NETWORKS, RECOGNITION, SERVERLESS, find_built_in, is_table_data, knows, load
 
 TABLE_NETWORKS = ("mlp_table", "mlp_wide")  # they train alike
 NOT_IMAGES = {"air", "timeseries", "text", "table", "audiofolder"}
@@ -62,10 +52,9 @@ def has_unnamed_data(now: Situation) -> bool:
 
 def recognize_data(now: Situation) -> str:
     """Return the name of the reader for the given path."""
-    rules = max(now.rules, Rules.before("has_one_table_path"))  # older formats recognize data alike
-    arguments = [*(now.given.get(name) for name in RECOGNIZED_BY), rules]
+    arguments = [now.given.get(name) for name in RECOGNIZED_BY]
     recognize = load(RECOGNITION, "data", "recognition")
-    return compute_once(f"kind of data in format {rules}", arguments, lambda: recognize(*arguments))
+    return compute_once("kind of data", arguments, lambda: recognize(*arguments))
 
 
 def has_alpha_for_preference(now: Situation) -> bool:
@@ -80,8 +69,7 @@ def is_preference(flags: Mapping[str, Any]) -> bool:
 
 def is_scoring_images(now: Situation) -> bool:
     """Return whether the command is main_pruned.py, and its data are images."""
-    data = now.data if now.rules.has_defaults_of_recognized else get_reader_name(now.given.get("dataset_name"))
-    return hasattr(now.command, "image_defaults") and data not in NOT_IMAGES
+    return hasattr(now.command, "image_defaults") and now.data not in NOT_IMAGES
 
 
 # ---- tables ----------------------------------------------------------------------------------------------------------
@@ -127,19 +115,14 @@ def spare_plain_adam(decay: float) -> Computed:
 def is_language_model(now: Situation) -> bool:
     """Return whether the user has named a network that models language."""
     try:
-        return bool(now.scored_network or "model" in now.given) and models_language(now.network, now.rules)
+        return bool(now.scored_network or "model" in now.given) and models_language(now.network)
     except UsageError:  # a file that is not there is an error where the network is built
         return False
 
 
-def models_language(model: str, rules: int = FORMAT) -> bool:
-    """Return whether a network models language: it says so itself. Until format 3, only ``gpt`` counted."""
-    if not Rules(rules).has_declared_language or not knows(NETWORKS, model):  # an unknown one is refused later
-        return model == "gpt"
-    build = load(NETWORKS, model, "model")
-    if model.startswith("hf:") and not Rules(rules).has_decoders_as_encoders:
-        return bool(build.find_kind(rules) == "language")
-    return getattr(build, "learns", "") == "language"
+def models_language(model: str) -> bool:
+    """Return whether a network models language: it says so itself. An unknown one is refused later."""
+    return knows(NETWORKS, model) and getattr(load(NETWORKS, model, "model"), "learns", "") == "language"
 
 
 def find_context(now: Situation) -> int | None:

@@ -9,7 +9,6 @@ from typing import Any, NamedTuple
 
 from decentralized.utils.config.network_defaults import is_fine_tuning, is_hub_fine_tuning
 from decentralized.utils.registry import get_reader_name
-from decentralized.utils.stored.formats import FORMAT, Rules
 
 
 class Condition(NamedTuple):
@@ -43,16 +42,10 @@ class Preset:
     name: str
     when: Condition
     values: Mapping[str, Any]  # None leaves a setting to the data
-    since: str = ""  # the rule (utils/stored/formats.py) that has brought it
     unless: Mapping[str, Switch] = field(default_factory=dict)
     is_final: bool = False  # later presets take its values for flags, and cannot replace them
     is_for_all: bool = False  # it also suits a command with defaults of its own, as a final one does
     is_silent: bool = False  # it only reads the user's input, so no line names it
-
-    @property
-    def first_format(self) -> int:
-        """Return the first format that has this preset."""
-        return Rules.before(self.since) + 1 if self.since else 1
 
 
 @dataclass
@@ -66,11 +59,6 @@ class Situation:
     origins: dict[str, Preset] = field(default_factory=dict)
     applied: list[Preset] = field(default_factory=list)
     switched_off: list[tuple[Preset, list[str]]] = field(default_factory=list)  # with the flags that have done that
-
-    @cached_property
-    def rules(self) -> Rules:
-        """Return the rules of the format."""
-        return Rules(self.given.get("rules") or FORMAT)
 
     @property
     def flags(self) -> dict[str, Any]:
@@ -94,13 +82,13 @@ class Situation:
 
     @property
     def scored_network(self) -> str | None:
-        """Return ``--model_A``, which older formats ignore here."""
-        return self.given.get("model_A") if self.rules.has_head_on_map else None
+        """Return ``--model_A``."""
+        return self.given.get("model_A")
 
     @property
     def model(self) -> str:
         """Return ``--model``. For a table, that is the network which is trained."""
-        if self.data == "table" and self.rules.has_table_defaults:
+        if self.data == "table":
             return str(self.scored_network or self.given.get("model") or self.values.get("model"))
         return str(self.given.get("model"))
 
@@ -126,7 +114,7 @@ def apply_presets(
     """Return what the presets make of the given flags. No flag switches the ``forced`` ones off."""
     now = Situation(command, given)
     for preset in presets:
-        if now.rules < preset.first_format or not preset.when.holds(now):
+        if not preset.when.holds(now):
             continue
         switches = [flag for flag, switch in preset.unless.items() if switch.is_hit(now, flag)]
         if switches and preset not in forced:

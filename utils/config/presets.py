@@ -4,7 +4,6 @@ A flag that the user gives always wins. A preset applies if its condition holds,
 ``unless`` switches all of it off. A later preset replaces the values of an earlier one, unless that one is final.
 
 ``--model_B`` goes through the same table once more, as if main.py trained it, and takes OF_A_NETWORK from the result.
-A stored run keeps the presets of its format: ``since`` names the rule with which a preset came.
 
 preset_loop.py applies the table. The values are measured in docs/measurements/networks-results.md.
 """
@@ -34,7 +33,6 @@ from decentralized.utils.config.preset_loop import (
     without_optimizer,
 )
 from decentralized.utils.registry import BUILT_IN
-from decentralized.utils.stored.formats import resolve_network
 
 # What holds without any preset. Eight workers then gossip on a ring, and colour photographs get 'crop_flip'.
 # A batch is that of one worker, and a warm-up counts steps. Stage 2 trains as stage 1 does.
@@ -119,17 +117,12 @@ def is_table_for_sgd(now: Situation) -> bool:
     return any(switch.is_hit(now, flag) for flag, switch in FOR_SGD.items())
 
 
-def has_network_values(name: str) -> Condition:
-    """Return the condition that a network of OF_NETWORKS is trained, under the name that it has in this format."""
-    return Condition(f"--model {name}", lambda now: resolve_network(now.network, now.rules) == name)
-
-
 # ---- the table -------------------------------------------------------------------------------------------------------
 
 # An optimizer, a rate or a momentum is usually a paper's, and was chosen for the general defaults.
 # RESNETS are resnet18, resnet34 and resnet50.
 RESNET_UNDER_GOSSIP = Preset(
-    "ResNet under gossip", with_network(*RESNETS) & FROM_RANDOM, GOSSIP_RECIPE, since="has_resnet_recipe",
+    "ResNet under gossip", with_network(*RESNETS) & FROM_RANDOM, GOSSIP_RECIPE,
     unless={
         "optimizer": GIVEN, "lr": GIVEN, "momentum": GIVEN, "recipe": SET, "protocol": other_than("gossip"), **FROZEN,
         **EQUAL_STEPS,
@@ -146,16 +139,16 @@ PRESETS = (
     Preset(
         "kind of data", Condition("--dataset_path without --dataset_name", rule.has_unnamed_data),
         {"dataset_name": Computed("as the files show", rule.recognize_data)},
-        since="has_recognized_data", is_final=True, is_silent=True,
+        is_final=True, is_silent=True,
     ),
     Preset(
         "alpha for preferences", Condition("--partition preference with --alpha", rule.has_alpha_for_preference),
         {"concentration": Computed("as --alpha", lambda now: now.given["alpha"])},
-        since="has_alpha_for_preference", is_final=True, is_silent=True,
+        is_final=True, is_silent=True,
     ),
     Preset(  # scores predict this training (docs/manual/influence.md)
         "reliable scores", Condition("main_pruned.py on images", rule.is_scoring_images), IMAGE_DEFAULTS,
-        since="has_image_defaults_to_score", unless=dict.fromkeys(sorted(EXCLUDING), GIVEN), is_final=True,
+        unless=dict.fromkeys(sorted(EXCLUDING), GIVEN), is_final=True,
     ),
     *(
         Preset(f"recipe {name}", with_flag("recipe", name), values | {"lr": rule.spare_weights(values["lr"])},
@@ -171,41 +164,38 @@ PRESETS = (
     Preset(
         "time series", SERIES,
         {"model": "lstm_ar", "mode": "exponential", "neighbors": 8, "epochs": 10, "batch_size": 8, "lr": 0.2},
-        since="has_defaults_by_data",
     ),
-    Preset("air quality", on_data("air"), {"epochs": 6}, since="has_defaults_by_data"),
-    Preset("a worker for each site", SERIES, BY_OWNERS, since="has_defaults_by_data", unless=OWN_PARTITION),
+    Preset("air quality", on_data("air"), {"epochs": 6}),
+    Preset("a worker for each site", SERIES, BY_OWNERS, unless=OWN_PARTITION),
     Preset(
         "transformer and AdamW for texts", TEXT,
         {"model": "transformer", "optimizer": "adamw", "lr": 0.001, "epochs": 10, "batch_size": 8},
-        since="has_defaults_by_data",
     ),
     Preset(
         "a worker for each text", TEXT & Condition("a language model", rule.is_language_model),
-        BY_OWNERS, since="has_defaults_by_data", unless=OWN_PARTITION,
+        BY_OWNERS, unless=OWN_PARTITION,
     ),
-    Preset("tables", TABLE, {"model": "mlp", "lr": 0.02}, since="has_defaults_by_data"),
+    Preset("tables", TABLE, {"model": "mlp", "lr": 0.02}),
     Preset(
         "a worker for each owner of rows", TABLE & Condition("--owner_column", lambda now: "owner_column" in now.flags),
-        BY_OWNERS, since="has_defaults_by_data", unless=OWN_PARTITION,
+        BY_OWNERS, unless=OWN_PARTITION,
     ),
-    Preset("shards of a table", TABLE, {"min_shard": None}, since="has_table_defaults", is_silent=True),
+    Preset("shards of a table", TABLE, {"min_shard": None}, is_silent=True),
     Preset(  # the other flags count in epochs, or each epoch costs privacy
-        "epochs by the rows", TABLE, {"epochs": None}, since="has_table_defaults",
+        "epochs by the rows", TABLE, {"epochs": None},
         unless=dict.fromkeys(("restarts", "milestones", "dp_noise"), SET),
     ),
     Preset(  # at the usual rates of SGD, mlp_table may diverge
         "network for tables", TABLE & Condition("no network is named", rule.is_network_open),
-        {"model": "mlp_table"}, since="has_table_defaults", unless={**FOR_SGD, "stages": other_than(1)},
+        {"model": "mlp_table"}, unless={**FOR_SGD, "stages": other_than(1)},
     ),
     Preset(
         "named network for tables", TABLE & Condition("--model_A or --weights", rule.find_named_table_network),
-        {"model": Computed("as these say", rule.find_named_table_network)}, since="has_table_defaults", is_silent=True,
+        {"model": Computed("as these say", rule.find_named_table_network)}, is_silent=True,
     ),
     Preset(
         "network by the width", TABLE & Condition("the default is mlp_table", rule.may_widen_network),
         {"model": Computed("mlp_wide for many columns", lambda _: ProvisionalName("mlp_table"))},
-        since="has_wide_table_default",
     ),
 
     # 3. What suits the network.
@@ -221,38 +211,36 @@ PRESETS = (
     ),
     Preset(
         "published length of texts", HUB & TEXT, {"context": Computed("as published", rule.find_context)},
-        since="has_stated_length",
     ),
     Preset(
         "frozen network of timm", Condition("--model timm:NAME with frozen layers", rule.is_frozen_timm),
-        {"pretrained": True}, since="has_published_use", unless={"weights": SET},
+        {"pretrained": True}, unless={"weights": SET},
     ),
-    *(Preset(f"tuned for {name}", has_network_values(name), values) for name, values in OF_NETWORKS.items()),
-    Preset("fine-tuning", FINE_TUNING, {"epochs": 3, "batch_size": 16, "warmup_step": 3}, since="has_fine_tuning"),
-    Preset("fine-tuning by Adam", FINE_TUNING & BY_ADAM, {"lr": 1e-4}, since="has_fine_tuning"),
-    Preset("fine-tuning by SGD", FINE_TUNING & BY_SGD, FINE_TUNING_SGD, since="has_fine_tuning"),
-    Preset("Adam for the hub", FINE_TUNING & OF_HUB & BY_ADAM, {"lr": 5e-6}, since="has_hub_fine_tuning"),
-    Preset("SGD for the hub", FINE_TUNING & OF_HUB & BY_SGD, HUB_SGD, since="has_hub_fine_tuning"),
+    *(Preset(f"tuned for {name}", with_network(name), values) for name, values in OF_NETWORKS.items()),
+    Preset("fine-tuning", FINE_TUNING, {"epochs": 3, "batch_size": 16, "warmup_step": 3}),
+    Preset("fine-tuning by Adam", FINE_TUNING & BY_ADAM, {"lr": 1e-4}),
+    Preset("fine-tuning by SGD", FINE_TUNING & BY_SGD, FINE_TUNING_SGD),
+    Preset("Adam for the hub", FINE_TUNING & OF_HUB & BY_ADAM, {"lr": 5e-6}),
+    Preset("SGD for the hub", FINE_TUNING & OF_HUB & BY_SGD, HUB_SGD),
     Preset(
         "large weights", FINE_TUNING & BY_SGD & Condition("timm's ResNet18", rule.has_large_weights), {"lr": 0.01},
-        since="has_fine_tuning",
     ),
     Preset(
         "rate for more momentum", FINE_TUNING & BY_SGD & Condition("a larger --momentum", rule.has_more_momentum),
-        {"lr": Computed("smaller, for steps of the same size", rule.keep_step_size)}, since="has_fine_tuning",
+        {"lr": Computed("smaller, for steps of the same size", rule.keep_step_size)},
     ),
     Preset(  # without BatchNorm, it stays near chance under SGD
         "AdamW for SqueezeNet", with_network("squeezenet") & NOT_TUNED,
-        {"optimizer": "adamw", "lr": 0.002, "batch_size": 8}, since="has_adam_for_squeezenet",
+        {"optimizer": "adamw", "lr": 0.002, "batch_size": 8},
         unless={**FOR_SGD, "lr": without_optimizer(GIVEN), "recipe": without_optimizer(SET), **FROZEN},
     ),
     Preset(
         "warm-up of SqueezeNet", with_network("squeezenet") & NOT_TUNED, {"warmup_step": 40},
-        since="has_gentle_start", unless=FROZEN,
+        unless=FROZEN,
     ),
     Preset(
         "warm-up of a ResNet", with_network(*RESNETS) & NOT_TUNED, {"warmup_step": 10},
-        since="has_gentle_start", unless=FROZEN,
+        unless=FROZEN,
     ),
     RESNET_UNDER_GOSSIP,
     Preset("quick network", with_network("cnn_quick", "squeezenet_bn"), {"epochs": 10, "batch_size": 16}),
@@ -267,28 +255,26 @@ PRESETS = (
     # epochs or more.
     Preset(
         "crops for a long training", with_network(*QUICK_NETWORKS) & LONG, {"photo_augment": "crop_flip"},
-        since="has_crops_by_length",
     ),
     Preset(
         "shifts for a long training", with_network("resnet_quick") & LONG, {"photo_augment": "shift_flip"},
-        since="has_crops_by_length",
     ),
     Preset(
         "no crops for a short training",
         Condition("ResNet under gossip", lambda now: RESNET_UNDER_GOSSIP in now.applied) & SHORT,
-        {"photo_augment": "flip"}, since="has_crops_by_length",
+        {"photo_augment": "flip"},
     ),
 
     # 5. Who the workers are, and how much each counts.
     Preset(
         "a worker for each owner",
         on_data("text", "imagefolder", "audiofolder") & Condition("--owner_column", rule.has_owner_column),
-        BY_OWNERS, since="has_weighted_owners", unless=OWN_PARTITION, is_for_all=True,
+        BY_OWNERS, unless=OWN_PARTITION, is_for_all=True,
     ),
     Preset(
         "weights by samples",
         Condition("no server, and owners, a fine-tuning, a quick network or one for tables", rule.may_weigh_workers),
-        {"worker_weights": "samples"}, since="has_weighted_owners", unless=EQUAL_STEPS, is_for_all=True,
+        {"worker_weights": "samples"}, unless=EQUAL_STEPS, is_for_all=True,
     ),
 )  # fmt: skip
 SET_BY_PRESETS = {name for preset in PRESETS for name in preset.values}

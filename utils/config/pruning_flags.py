@@ -7,11 +7,9 @@ import os
 import re
 from collections.abc import Iterable
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
-from decentralized.former_names import forward_names
 from decentralized.utils.args import Config
-from decentralized.utils.config import RELEASED
 from decentralized.utils.config.conditions import list_later_takers, list_training_takers, select_taken
 from decentralized.utils.config.fields import (
     FRACTION,
@@ -22,7 +20,6 @@ from decentralized.utils.config.fields import (
     Check,
     When,
     check_value,
-    fix_order,
     flag,
     flag_group,
     where,
@@ -35,14 +32,12 @@ from decentralized.utils.registry import (
     AUTO_SELECTION,
     BASELINES,
     DEEP_METHOD,
-    FORMULAS,
     INFLUENCE,
     NETWORKS,
     PRUNINGS,
     SELECTION_RULES,
     Share,
     get_selection_entry,
-    import_place,
     list_selections,
 )
 from decentralized.utils.user_code import format_options, is_own, parse_options, short
@@ -321,7 +316,7 @@ class CoverFlags:
 
     selection: str | None = flag(
         None, help=f"how the kept samples are chosen. {MEANINGS} (default: triage for single-label classification; "
-        "otherwise cover, or top for --prune_scope global and language models; older runs keep their default)",
+        "otherwise cover, or top for --prune_scope global and language models)",
         choices=SELECTION_RULES, when=PRUNES_BY_SCORES,
     )
 
@@ -426,20 +421,10 @@ class KnownJudge(str):
         return judge
 
 
-if TYPE_CHECKING:
-    InOrder = object
-else:  # as released; new flags follow
-    InOrder = fix_order(f"""{RELEASED}
-    stage pruning_algorithm train_ratio choose_ratio prune_steps val_folds control prune_scope model_A model_B
-    stage1_dir stage2_epochs sweep methods dice_hops dice_rounds delete_checkpoints if_backend target objective explain
-    edges memory_gb audit smoothness audit_groups audit_fraction audit_seed audit_queries cluster cluster_options
-    """)
-
-
 @dataclass(frozen=True)
 class PruningConfig(
     FormulaFlags, JudgeFlags, StartFlags, RepeatFlags, KfacFlags, DistillationFlags, LaterOptionFlags, CoverFlags,
-    LabelFlags, AuditFlags, InfluenceFlags, SelectionFlags, StageFlags, Config, InOrder,
+    LabelFlags, AuditFlags, InfluenceFlags, SelectionFlags, StageFlags, Config,
 ):  # fmt: skip
     """Hold the settings of a training, and of the scoring, pruning and auditing that follow it."""
 
@@ -466,18 +451,10 @@ class PruningConfig(
         is_named = self.explain and len(self.methods) == 1 and not (self.audit or self.sweep)
         return self.methods[0] if is_named else None
 
-    def choose_default_formula(self, method: str) -> str:
-        """Return the formula of a method where no flag names one. Released programs call this."""
-        return import_place(f"{FORMULAS}:choose_default_formula")(self, method)
-
-    def is_centred(self, method: str) -> bool:
-        """Return whether a method gives centred scores. Released programs call this."""
-        return import_place(f"{FORMULAS}:is_centred")(self, method)
-
     def implies_published_formula(self, method: str) -> bool:
         """Return whether DICE or Delete defaults to its published formula, however long the training is. A ledger pays
         by that formula."""
-        return bool(self.ledger or self._list_published_options(method)) or not self.rules_in_force.has_centred_scores
+        return bool(self.ledger or self._list_published_options(method))
 
     def _list_published_options(self, method: str) -> list[str]:
         return [name for name in WITH_TWO_FORMULAS[method] if getattr(self, name) != getattr(PruningConfig, name)]
@@ -640,6 +617,3 @@ def check_target(target: str, num_workers: int | None) -> None:
         raise UsageError(
             f"unknown --target '{target}': use nodes, consensus or worker:K with K from 0 to {most - 1}."
         )
-
-
-forward_names(__name__)

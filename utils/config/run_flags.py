@@ -5,16 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from decentralized.utils.config.conditions import SENDS
-from decentralized.utils.config.fields import (
-    NOT_NEGATIVE,
-    POSITIVE,
-    RULES,
-    SEEDS,
-    When,
-    check_run_name,
-    flag,
-    flag_group,
-)
+from decentralized.utils.config.fields import NOT_NEGATIVE, POSITIVE, SEEDS, When, check_run_name, flag, flag_group
 from decentralized.utils.errors import UsageError
 from decentralized.utils.registry import ENGINES
 
@@ -107,7 +98,6 @@ class RecordFlags:
         (), help="also log the metrics for TensorBoard, or for Weights & Biases in its offline mode",
         choices=("tensorboard", "wandb"), changes_results=False,
     )
-    tensorboard: bool = flag(False, help="the same as --log tensorboard", changes_results=False)
     quiet: bool = flag(False, help="show no progress bars", changes_results=False, marks="own")
 
 
@@ -152,11 +142,6 @@ class MachineFlags:
         None, help="cut each batch into N parts that threads compute in parallel. This helps runs with fewer workers "
         "than threads (default: chosen from the network and the batch size)", check=POSITIVE, changes_results=False,
         when=UNSTAGED,
-    )
-    rules: int | None = flag(
-        None, help="follow format N, to reproduce a run of an older version without the later corrections that changed "
-        "results (default: the current format; a repeated run keeps its own format)", check=RULES,
-        changes_results=False,
     )
 
 

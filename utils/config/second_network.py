@@ -7,19 +7,17 @@ import inspect
 from collections.abc import Mapping
 from typing import Any
 
-from decentralized.former_names import forward_names
 from decentralized.utils.args import Config
-from decentralized.utils.config.legacy import guess_chosen_settings
+from decentralized.utils.config.guessed_origins import guess_chosen_settings
 from decentralized.utils.config.network_defaults import is_published
 from decentralized.utils.config.presets import OF_A_NETWORK
 from decentralized.utils.config.pruning_flags import read_network_settings
 from decentralized.utils.registry import NETWORKS, is_of_user, load
-from decentralized.utils.stored.formats import FORMAT, Rules
 from decentralized.utils.stored.origin_names import COMPUTED, GIVEN
 from decentralized.utils.user_code import format_options
 
 CONTEXT = (  # what the defaults of a network also depend on
-    "dataset_name", "protocol", "recipe", "partition", "num_workers", "aggregation", "dp_noise", "rules",
+    "dataset_name", "protocol", "recipe", "partition", "num_workers", "aggregation", "dp_noise",
 )  # fmt: skip
 
 
@@ -48,7 +46,7 @@ def divide_flags(
         first_flags = drop_pretraining(first_flags)
     has_same_schedule = settings["scheduler"] == {**recorded, **first_flags}.get("scheduler", Config.scheduler)
     if has_same_schedule and "resnet_quick" not in (first, second):  # no other network has a default schedule
-        del settings["scheduler"]  # as in the settings that format 17 has stored
+        del settings["scheduler"]  # it then follows stage 1
     return first_flags | {"model_B_settings": format_options(settings)}
 
 
@@ -59,12 +57,11 @@ def list_second_flags(
     flags = {**recorded, **given}
     first = name_first_network(given, recorded)
     second = flags.get("model_B") if "config" in given else given.get("model_B")
-    rules = Rules(flags.get("rules") or FORMAT)
-    if second in (None, first) or not rules.has_own_second_network:
+    if second in (None, first):
         return None
 
     chosen = {name: recorded[name] for name in CONTEXT if name in recorded}
-    if origins is None or not rules.has_recorded_choices:
+    if origins is None:
         chosen |= guess_chosen_settings(recorded, context=chosen)
     else:
         chosen |= {name: recorded[name] for name in OF_A_NETWORK if origins.get(name) in (GIVEN, COMPUTED)}
@@ -99,6 +96,3 @@ def has_published_weights(model: str | None) -> bool:
     if is_of_user(NETWORKS, model):
         return "pretrained" in inspect.signature(load(NETWORKS, model, "model")).parameters
     return is_published(model) or model.startswith("hf:")
-
-
-forward_names(__name__)

@@ -129,8 +129,8 @@ def _forget_changed_modules() -> None:
     global _loaded_since
     ours = {}
     for name, module in list(sys.modules.items()):
-        present = getattr(module, "__name__", "")  # also of a module that was imported by its former name
-        if present.startswith("decentralized.") and present not in (__name__, "decentralized.former_names"):
+        present = getattr(module, "__name__", "")  # also of a package that python -m has imported
+        if present.startswith("decentralized.") and present not in (__name__, "decentralized.module_finder"):
             ours[name] = getattr(module, "__file__", None) or ""
     if any(os.path.getmtime(file) > _loaded_since for file in ours.values() if os.path.exists(file)):
         _loaded_since = time.time()

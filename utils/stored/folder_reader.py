@@ -20,6 +20,7 @@ from decentralized.utils.stored import schema, team_stages
 from decentralized.utils.stored.checked_json import Number, Numbers, Record, read_json, read_lines
 from decentralized.utils.stored.formats import NewerFormat
 from decentralized.utils.stored.run_result import Metric, Result
+from decentralized.utils.stored.upgrade import read_run_config, upgrade_comparison
 
 DERIVED = (  # what is computed from stage 1 and lies beside it
     "alone", "influence", "jobs", "audit.*", "retrainings-*.json", "queries-*.json", "smoothness*.json",
@@ -69,6 +70,7 @@ class RunFolder:
     places_path = _Entry("places.safetensors")
     model_path = _Entry("model.safetensors")
     answers_path = _Entry("answers.json")
+    replay_path = _Entry("replay.json")
     checkpoints_path = _Entry("checkpoints")
     trajectory_path = _Entry("trajectory")
     models_path = _Entry("models")
@@ -118,12 +120,8 @@ class RunFolder:
         return self.influence_path / f"changes-{digest}.json"
 
     def locate_choice(self, digest: str) -> Path:
-        """Return the path of the samples that ``--selection influence`` keeps, by the digest of what chose them."""
+        """Return the path of the samples that a user's selection keeps, by the digest of what chose them."""
         return self.influence_path / f"choice-{digest}.safetensors"
-
-    def locate_marks(self, final_state: str, method: str) -> Path:
-        """Return the path of the samples that count as harmful or wrong in a pruning by this method."""
-        return self.influence_path / f"marks-{final_state[:12]}-{method}.safetensors"
 
     def locate_refit(self, stage: str) -> RunFolder:
         """Return the folder of a stage's model with its last layer refitted on the checked samples."""
@@ -319,7 +317,7 @@ class RunFolder:
 
     def read_setup(self) -> schema.Setup:
         """Read what the run was made with; every value is empty where that is not recorded."""
-        record = _open(self.config_path) if self.has_run else Record(self.config_path, {})
+        record = Record(self.config_path, read_run_config(self.config_path) if self.has_run else {})
         setup = record.convert(schema.Setup)
         record.check(setup["task"] is None or setup["task"]["metrics"], "task.metrics is empty")
         if self.is_team_stage:
@@ -439,29 +437,12 @@ class RunFolder:
     @staticmethod
     def read_comparison(path: Path) -> schema.Comparison:
         """Read one of `list_comparisons`."""
-        return schema.convert_comparison(Record(path, with_runs(path, read_json(path))))
+        return schema.convert_comparison(Record(path, upgrade_comparison(path, read_json(path))))
 
     @staticmethod
     def read_shares(path: Path) -> schema.Shares | None:
         """Read how the share of one of `list_comparisons` was chosen; None where it was given."""
         return _open(path).get("shares", schema.Shares | None)
-
-
-def with_runs(path: Path, record: dict[str, Any]) -> dict[str, Any]:
-    """Return a comparison with what format 1 did not record: the folders of its ``runs`` and, over several seeds,
-    ``algorithm`` and ``ratio``."""
-    if "runs" in record:
-        return record
-    prefixes = [""]
-    if "seeds" in record:
-        seeds = [seed for seed in RunFolder(path.parent).list_seeds() if seed.last_comparison_path.is_file()]
-        prefixes = [f"{seed.path.name}/" for seed in seeds]
-        if seeds:
-            record = read_json(seeds[0].last_comparison_path) | record
-    method = record.get("algorithm")
-    pruned = "stage2_noprune" if method == "noprune" else f"stage2_{method}_{record.get('ratio', 1):g}"
-    runs = {"stage1": [f"{prefix}stage1" for prefix in prefixes], "stage2": [prefix + pruned for prefix in prefixes]}
-    return {**record, "runs": runs}
 
 
 def _open(path: Path) -> Record:

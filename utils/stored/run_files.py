@@ -110,11 +110,6 @@ def read_result(run_dir: PathLike) -> dict[str, Any]:
     return record.values
 
 
-def read_topology(run_dir: PathLike) -> dict[str, Any]:
-    """The graph and its mixing matrices (topology.json; row = receiver)."""
-    return read_record(RunFolder(run_dir).topology_path, "mode", "num_workers", "matrices")
-
-
 def write_partition(run_dir: PathLike, shards: Sequence[np.ndarray]) -> None:
     """Write the sample ids of each worker (N integer arrays) as partition.npz."""
     arrays = {f"worker_{k:04d}": np.asarray(ids, dtype=np.int64) for k, ids in enumerate(shards)}

@@ -9,7 +9,6 @@ from typing import Any
 
 import numpy as np
 
-from decentralized.former_names import forward_names
 from decentralized.utils.process.progress import say
 from decentralized.utils.process.shell_words import quote_word
 from decentralized.utils.stored.folder_reader import RunFolder
@@ -211,6 +210,3 @@ def align_columns(rows: list[list[str]], is_left: bool = False) -> str:
         cells = [pad(cell, width) for cell, width in zip(others, widths[1:], strict=True)]
         lines.append("  ".join([first.ljust(widths[0]), *cells]).rstrip())
     return "\n".join(lines)
-
-
-forward_names(__name__)

@@ -16,7 +16,7 @@ from decentralized.utils.files import PathLike
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_result import Metric, spell_metric
 from decentralized.utils.wording import format_bytes
-from decentralized.visualization.drawing.style import plain
+from decentralized.visualization.drawing.fonts import plain
 
 LONGEST_UNIT = 20  # letters
 BRIGHT_IS_GOOD = {True: "viridis", False: "viridis_r"}  # colours of figures, by whether higher is better

@@ -28,12 +28,7 @@ from matplotlib.ticker import LogLocator, MaxNLocator, NullFormatter, ScalarForm
 from decentralized.utils.registry import INFLUENCE
 from decentralized.utils.stored.run_files import PathLike, write_atomically
 from decentralized.utils.stored.schema import Graph
-from decentralized.visualization.drawing.fonts import (
-    add_fonts,
-    has_postscript_font,
-    measure_text,
-    plain as plain,  # other modules take it from here
-)
+from decentralized.visualization.drawing.fonts import add_fonts, has_postscript_font, measure_text, plain
 
 Lines = list[dict[str, Any]]
 P = ParamSpec("P")

@@ -19,10 +19,11 @@ from decentralized.utils.stored.pruning_sentences import (
     spell_method,
 )
 from decentralized.utils.stored.schema import Audit, Sweep
+from decentralized.visualization.drawing.fonts import plain
 from decentralized.visualization.drawing.measures import LOSS, Measure
 from decentralized.visualization.drawing.method_looks import style_method, style_methods
 from decentralized.visualization.drawing.panel_grid import Names
-from decentralized.visualization.drawing.style import BLACK, GREY, plain, power_ticks, styled
+from decentralized.visualization.drawing.style import BLACK, GREY, power_ticks, styled
 from decentralized.visualization.plots.share_curves import Level, ShareCurve, SharePanel, draw_share_panels
 
 # ---- audit --------------------------------------------------------------------------------------

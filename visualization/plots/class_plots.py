@@ -17,8 +17,9 @@ from matplotlib.colors import PowerNorm
 from matplotlib.figure import Figure
 from matplotlib.ticker import MaxNLocator, PercentFormatter
 
+from decentralized.visualization.drawing.fonts import plain
 from decentralized.visualization.drawing.measures import Shown
-from decentralized.visualization.drawing.style import BLACK, BLUE, index_ticks, label_workers, plain, styled
+from decentralized.visualization.drawing.style import BLACK, BLUE, index_ticks, label_workers, styled
 
 MOST_LISTED_WORKERS = 64  # rows of the class mix that keep their order and numbers
 MOST_NUMBERED_CLASSES = 12  # up to here the cells of a heat map hold numbers

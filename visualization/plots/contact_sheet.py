@@ -17,8 +17,9 @@ from matplotlib.patches import Rectangle
 from decentralized.utils.stored.pruning_sentences import spell_method
 from decentralized.utils.stored.run_files import PathLike
 from decentralized.visualization.drawing.caveat import add_caveat
+from decentralized.visualization.drawing.fonts import plain
 from decentralized.visualization.drawing.redrawing import pause_garbage_collection
-from decentralized.visualization.drawing.style import BLUE, LONGEST_LABEL, RED, plain, save, styled
+from decentralized.visualization.drawing.style import BLUE, LONGEST_LABEL, RED, save, styled
 
 LONGEST_SOURCE = 20  # letters of a folder or file name in a cell
 LEAST_WIDTH = 8.0  # inches: what the headings say has to fit above few samples too

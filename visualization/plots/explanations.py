@@ -14,7 +14,8 @@ from matplotlib.lines import Line2D
 
 from decentralized.utils.stored.run_files import PathLike
 from decentralized.visualization.drawing.caveat import add_caveat
-from decentralized.visualization.drawing.style import BLACK, BLUE, GREY, RED, plain, save, styled
+from decentralized.visualization.drawing.fonts import plain
+from decentralized.visualization.drawing.style import BLACK, BLUE, GREY, RED, save, styled
 from decentralized.visualization.plots.contact_sheet import painter
 
 ROWS = 12  # queries that are drawn

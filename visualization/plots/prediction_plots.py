@@ -17,8 +17,9 @@ from matplotlib.ticker import MaxNLocator
 
 from decentralized.utils.stored.checked_json import damaged
 from decentralized.utils.stored.run_files import read_predictions
+from decentralized.visualization.drawing.fonts import plain
 from decentralized.visualization.drawing.measures import Shown
-from decentralized.visualization.drawing.style import BLACK, BLUE, GREY, RED, note, plain, save, styled
+from decentralized.visualization.drawing.style import BLACK, BLUE, GREY, RED, note, save, styled
 from decentralized.visualization.reading.run_records import Records
 
 MOST_PANELS = 4  # outputs of a regression that get a panel, evenly spread

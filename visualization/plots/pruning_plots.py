@@ -20,7 +20,6 @@ from matplotlib.lines import Line2D
 from matplotlib.patches import Patch
 from matplotlib.ticker import MaxNLocator
 
-from decentralized.former_names import forward_names
 from decentralized.utils.stored import pruning_sentences
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.schema import Comparison
@@ -270,6 +269,3 @@ def _difference(axes: Axes, row: int, points_3: np.ndarray, look: dict[str, Any]
         axes.hlines(row, low, high, color=look["color"], linewidth=2.2)
     fill = look["color"] if sure else "white"
     axes.plot([mean], [row], look["marker"], color=look["color"], markerfacecolor=fill, markersize=7)
-
-
-forward_names(__name__)

@@ -21,16 +21,8 @@ from decentralized.utils.errors import UsageError
 from decentralized.utils.stored.pruning_sentences import spell_method
 from decentralized.utils.stored.score_files import name_with_formula, read_scores, strip_digest
 from decentralized.visualization.drawing.caveat import add_caveat
-from decentralized.visualization.drawing.style import (
-    BLACK,
-    LONGEST_LABEL,
-    ORANGE,
-    RED,
-    mark_rows,
-    plain,
-    power_ticks,
-    styled,
-)
+from decentralized.visualization.drawing.fonts import plain
+from decentralized.visualization.drawing.style import BLACK, LONGEST_LABEL, ORANGE, RED, mark_rows, power_ticks, styled
 
 if TYPE_CHECKING:
     from decentralized.visualization.reading.run_records import Records

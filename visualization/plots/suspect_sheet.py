@@ -13,7 +13,8 @@ from matplotlib.figure import Figure
 
 from decentralized.utils.stored.run_files import PathLike
 from decentralized.utils.stored.schema import Suspect
-from decentralized.visualization.drawing.style import BLACK, RED, plain, save, styled
+from decentralized.visualization.drawing.fonts import plain
+from decentralized.visualization.drawing.style import BLACK, RED, save, styled
 from decentralized.visualization.plots.contact_sheet import painter
 
 SHOWN, COLUMNS = 32, 8

@@ -10,7 +10,6 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
-from decentralized.former_names import forward_names
 from decentralized.utils.errors import UsageError
 from decentralized.utils.files import PathLike
 from decentralized.utils.registry import AUTO
@@ -242,6 +241,3 @@ def identify_run(group: StageGroup) -> Path:
     folder = RunFolder(group.stages[0].resolve()).parent
     is_of_seeds = len(group.stages) + group.missing > 1
     return folder.parent.path if is_of_seeds and folder.is_seed else folder.path
-
-
-forward_names(__name__)

@@ -50,15 +50,6 @@ PHRASES = {  # settings that a legend does not write as "name value"
 UNCLEAR_GRAPHS = ("base", "random", "file", "nearest")  # these names need the word "graph"
 
 
-def name_runs(folders: Sequence[PathLike]) -> list[str]:
-    """Return a different name for each folder, made of the settings that differ: "ring", "all-to-all".
-
-    A folder is a stage, a run or a run of several seeds; a run stands for its stage 1. A stage 2 is named with its
-    pruning, as in "ring, IF (cover), 50 % kept". Runs with equal settings keep the names of their folders.
-    """
-    return name_rows(_read_rows(folders))
-
-
 def list_unlike_settings(folders: Sequence[PathLike]) -> list[str]:
     """Return the settings, other than the seed, that tell these runs apart."""
     return [spell_flag(name) for name in varied_settings.choose_settings(_read_rows(folders)) if name != "seed"]

@@ -13,7 +13,6 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-from decentralized.former_names import forward_names
 from decentralized.utils.config.conditions import name_option
 from decentralized.utils.config.pruning_flags import OF_SCORES, PruningConfig
 from decentralized.utils.errors import UsageError
@@ -264,6 +263,3 @@ def find_best(rows: Sequence[Row]) -> list[Row]:
         mean = choose(row.mean for row in group)
         best += [row for row in group if row.mean == mean and len(group) > 1]
     return best
-
-
-forward_names(__name__)

@@ -8,7 +8,7 @@ from collections.abc import Sequence
 
 from decentralized.utils.args import Config
 from decentralized.utils.config.conditions import without_effect
-from decentralized.utils.config.legacy import guess_is_default
+from decentralized.utils.config.guessed_origins import guess_is_default
 from decentralized.utils.errors import UsageError
 from decentralized.utils.stored.origin_names import COMPUTED, GIVEN
 from decentralized.visualization.drawing.measures import setting_text

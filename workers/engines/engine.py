@@ -85,7 +85,6 @@ class Engine:
     _constants_like: dict[tuple[torch.device, torch.dtype], dict[str, Tensor]] = field(default_factory=dict, repr=False)
     may_fall_back: bool = False  # a graph that fails gives way to the loop
     has_fallen_back: bool = False
-    has_cast_cache: bool = False  # up to format 17
 
     def __post_init__(self) -> None:
         if self.name not in ENGINES[2:]:
@@ -201,7 +200,7 @@ class Engine:
             return contextlib.nullcontext()
         # All threads share the cache of casts, and each empties it. So their timing would decide in which precision
         # the gradients of a reused weight add up.
-        return torch.autocast(device_type, dtype=self.autocast, cache_enabled=self.has_cast_cache)
+        return torch.autocast(device_type, dtype=self.autocast, cache_enabled=False)
 
     def views(self, entries: Sequence[Entry], rows_nD: Tensor) -> list[Tensor]:
         """These tensors of a chunk's rows, as views: [n, *shape], or [*shape] where a chunk is one worker. Rows of

@@ -16,7 +16,7 @@ import pandas as pd
 
 from decentralized.data.core.file_search import listed
 from decentralized.data.tables.cell_values import MARKS, month_of, numbers
-from decentralized.data.tables.headers import MOSTLY
+from decentralized.data.tables.header_rows import MOSTLY
 from decentralized.data.tables.notation import Amounts, choose_marks, name_alike, parse_amounts
 from decentralized.data.tables.table_files import Table, plain_name
 from decentralized.data.tables.time_columns import WRITTEN, Timed

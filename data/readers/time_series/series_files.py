@@ -9,7 +9,6 @@ Legend: R rows, D steps of time, S sites, F columns of values.
 from __future__ import annotations
 
 import re
-import warnings
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
@@ -23,11 +22,12 @@ import pandas as pd
 from decentralized.data.core.arrays import ReadOptions
 from decentralized.data.core.file_search import listed
 from decentralized.data.readers.time_series.calendars import DAY, MOST_OFF, Calendar, calendar_of
-from decentralized.data.readers.time_series.missing_codes import find_codes, find_stand_ins, is_weekly, remove_codes
+from decentralized.data.readers.time_series.missing_codes import find_codes, remove_codes
 from decentralized.data.readers.time_series.series_columns import WORDS, unfold_months, write_columns_plainly
-from decentralized.data.tables.cell_values import MARKS, decimal_mark, numbers
-from decentralized.data.tables.plain_numbers import write_numbers_plainly
-from decentralized.data.tables.table_files import SAMPLE, Table, one_line, plain_name, read_table, shortened
+from decentralized.data.tables.cell_style import recall_style
+from decentralized.data.tables.cell_values import numbers
+from decentralized.data.tables.separated_text import SAMPLE
+from decentralized.data.tables.table_files import Table, one_line, plain_name, read_table, shortened
 from decentralized.data.tables.time_columns import WRITTEN, Timed, order_of, seconds_by, with_times
 from decentralized.utils.errors import UsageError, name_flag, unknown_name
 from decentralized.utils.process.machine import memory
@@ -83,15 +83,16 @@ def read_series(files: Sequence[Path], options: ReadOptions, known: Mapping[str,
 
     Raises UsageError, in one line, where a cell or a layout cannot be right.
     """
-    return join_series((read_table(file, rules=options.rules) for file in files), options, known)
+    style = recall_style(known or {})
+    return join_series((read_table(file, style=style) for file in files), options, known)
 
 
 def join_series(tables: Iterable[Table], options: ReadOptions, known: Mapping[str, Any] | None = None) -> Series:
     """Return all sites of the tables of :func:`read_series`."""
-    found = [with_times(table, options.rules) for table in tables]
+    found = [with_times(table) for table in tables]
     files = [one.table.file for one in found]
-    is_one_path, asked = options.rules.has_one_table_path, known["layout"] if known else options.sites
-    if is_one_path and asked != "columns":
+    asked = known["layout"] if known else options.sites
+    if asked != "columns":
         found = [unfold_months(one) for one in found]
     odd = next((one for one in found if one.dated != found[0].dated), None)
     if odd is not None:
@@ -100,50 +101,44 @@ def join_series(tables: Iterable[Table], options: ReadOptions, known: Mapping[st
         )
     order = order_of(found, options.date_order) if found[0].dated else None
     seconds = [seconds_by(one, order or order_of([one], options.date_order)) for one in found]
-    written, of_columns, kept = None, list[str](), {}
-    if is_one_path:
-        naming = [*SITE_NAMES, *map(plain_name, (asked or "").split(","))]
-        found, notation, of_columns = write_columns_plainly(found, naming, options.decimal_mark, known)
-        written, kept = next((one["mark"] for one in notation.values() if one["mark"]), "."), {"notation": notation}
-    elif options.rules.has_own_notation:
-        found, written = write_numbers_plainly(found, None if known else options.decimal_mark)
-        found = [replace(one, table=replace(one.table, cells=spell_alike(one.table.cells))) for one in found]
+    naming = [*SITE_NAMES, *map(plain_name, (asked or "").split(","))]
+    found, notation, of_columns = write_columns_plainly(found, naming, options.decimal_mark, known)
+    mark = next((one["mark"] for one in notation.values() if one["mark"]), ".")
     found, names, left_out = _same_columns([_without_row_numbers(one) for one in found])
-    mark = "." if is_one_path else _mark(found, names, options.decimal_mark, new=known is not None)
-    if options.rules.has_own_notation:
-        found, names = join_site_columns(found, seconds, names, asked)
+    found, names = join_site_columns(found, seconds, names, asked)
     if known is None:
         names = _target_first(names, options.target_column)
-        layout = _layout(found, seconds, names, mark, options)
+        layout = _layout(found, seconds, names, options)
         names = [name for name in names if name != layout]
-        if is_one_path and layout != "columns":
+        if layout != "columns":
             names, constant = leave_out_constants(found, names, options.target_column)
             of_columns += [f"columns with the same value in all rows are left out: {constant}"] * bool(constant)
-        if options.rules.has_own_notation and options.target_column is None and layout != "columns":
+        if options.target_column is None and layout != "columns":
             names = put_measured_first(found[0].table.cells, names)
     else:
         layout, names = _as_known(found[0].table, names, known)
-    file_names = _name_files(files, seconds, options.rules.has_dots_in_sites)
-    sites = _sites(found, seconds, names, layout, mark, file_names)
+    file_names = _name_files(files, seconds)
+    sites = _sites(found, seconds, names, layout, file_names)
     columns = file_names[:1] if layout == "columns" else names  # what is measured has no name but the file's
     calendar = calendar_of([np.sort(site.times_R) for site in sites], order is not None)
     if known is not None:
         calendar = replace(Calendar.of(known["calendar"]), start=min(float(site.times_R.min()) for site in sites))
     if calendar is None:
         raise UsageError(f"timeseries: no file in {files[0].parent} has at least two times")
-    notes = _notes(found, order, mark, left_out, layout, names, calendar) + of_columns
+    notes = _notes(found, order, left_out, layout, names, calendar) + of_columns
     values_DSF, times_D = _on_grid(found, sites, calendar, notes)
-    missing = _choose_codes(values_DSF, times_D if calendar.dated else None, options, known)
-    notes += remove_codes(values_DSF, missing.get("missing_by_column", [missing["missing"]] * len(columns)), columns)
+    codes = _choose_codes(values_DSF, times_D if calendar.dated else None, options, known)
+    notes += remove_codes(values_DSF, codes, columns)
     unit = found[0].units.get(names[0], "") or next(iter(UNIT.findall(names[0])), "")
     unit = unit.strip("()[]-– ")
     read = {
         "columns": columns,
         "layout": layout,
         "date_order": order,
-        "decimal_mark": WORDS[written or mark],
-        **kept,
-        **missing,
+        "decimal_mark": WORDS[mark],
+        "notation": notation,
+        "missing": sorted({code for own in codes for code in own}),
+        "missing_by_column": codes,
         "calendar": calendar.record(),
     }
     return Series([site.name for site in sites], columns, values_DSF, times_D, calendar, unit, read, notes)
@@ -151,17 +146,11 @@ def join_series(tables: Iterable[Table], options: ReadOptions, known: Mapping[st
 
 def _choose_codes(
     values_DSF: np.ndarray, times_D: np.ndarray | None, options: ReadOptions, known: Mapping[str, Any] | None
-) -> dict[str, Any]:
-    """Return the codes for missing values as a run records them. Older formats have one list for all columns."""
-    if not options.find_missing:
-        return {"missing": []}
-    if ("missing_by_column" in known) if known else options.rules.has_codes_by_column:
-        codes = known["missing_by_column"] if known else find_codes(values_DSF, times_D)
-        return {"missing": sorted({code for own in codes for code in own}), "missing_by_column": codes}
-    common = list(known["missing"]) if known else find_stand_ins(values_DSF)
-    if options.rules.has_own_notation and 0 in common and times_D is not None and is_weekly(values_DSF, times_D):
-        common.remove(0)
-    return {"missing": common}
+) -> list[list[float]]:
+    """Return the codes for missing values of each column."""
+    if known is not None:
+        return known["missing_by_column"]
+    return find_codes(values_DSF, times_D) if options.find_missing else [[]] * values_DSF.shape[2]
 
 
 def _as_known(table: Table, names: list[str], known: Mapping[str, Any]) -> tuple[str, list[str]]:
@@ -234,17 +223,6 @@ def put_measured_first(cells: pd.DataFrame, names: list[str]) -> list[str]:
     return names
 
 
-def spell_alike(cells: pd.DataFrame) -> pd.DataFrame:
-    """Return the cells with one spelling for each word, the first one: Berlin and berlin are one site."""
-    cells = cells.copy()
-    for name, column in cells.items():
-        first: dict[str, str] = {}
-        spelt = {text: first.setdefault(plain_name(text), text) for text in pd.unique(column)}
-        if any(text != other for text, other in spelt.items()) and not is_measured(column):
-            cells[name] = column.map(spelt)
-    return cells
-
-
 # ---- columns -----------------------------------------------------------------------------------------------------
 
 
@@ -297,29 +275,6 @@ def is_measured(column: pd.Series) -> bool:
     )
 
 
-def _mark(found: Sequence[Timed], names: Sequence[str], asked: str | None, new: bool) -> str:
-    """The decimal mark of all files; ``asked`` settles doubts. Raises UsageError where it may be one of thousands.
-    ``new``: what is asked is how a model's training tables were written, and these may be in another way."""
-    doubts = []
-    for one in found:
-        mark, doubt = decimal_mark((one.table.cells[name] for name in names), one.table.separator)
-        if mark == "," or not doubt:
-            return mark
-        doubts.append((one.table, doubt))
-    table, doubt = doubts[0]
-    if asked is not None:
-        if new and MARKS[asked] not in doubt:
-            warnings.warn(
-                f"{table.file}: {doubt} is read as thousands, because the decimal mark of the training tables was a "
-                f"{asked}: if it is a fraction, write it with a {asked}",
-                stacklevel=2,
-            )
-        return MARKS[asked]
-    raise UsageError(
-        f"timeseries: {table.file}: {doubt} can be a fraction or thousands: set --decimal_mark to point or comma"
-    )
-
-
 def _target_first(names: list[str], asked: str | None) -> list[str]:
     """The columns, beginning with the one that is forecast."""
     if asked is None:
@@ -334,7 +289,7 @@ def _target_first(names: list[str], asked: str | None) -> list[str]:
 
 
 def _layout(
-    found: Sequence[Timed], seconds: Sequence[np.ndarray], names: list[str], mark: str, options: ReadOptions
+    found: Sequence[Timed], seconds: Sequence[np.ndarray], names: list[str], options: ReadOptions
 ) -> str:
     """What a site is: each of the files, each of the columns, or what the column of this name says."""
     if options.sites in ("files", "columns"):
@@ -349,8 +304,7 @@ def _layout(
     twice = 1 - len(np.unique(times_R)) / len(times_R)
     texts = [name for name in cells if name not in names]
     numbered = [name for name in names if plain_name(name) in SITE_NAMES]
-    if options.rules.has_one_table_path:  # STATIONS_ID, store_nbr
-        numbered += [name for name in names if SITE_NAMES & set(plain_name(name).split())]
+    numbered += [name for name in names if SITE_NAMES & set(plain_name(name).split())]  # STATIONS_ID, store_nbr
     for name in [*texts, *(numbered if len(names) > 1 else [])]:
         groups = cells[name].nunique()
         named = plain_name(name) in SITE_NAMES and 1 < groups <= len(cells) / 2
@@ -366,7 +320,7 @@ def _layout(
             "the site with --sites; or predict a column of each row with --label_column"
         )
     wide = len(names) >= LEAST_WIDE and options.target_column is None and not _overlap(seconds)
-    return "columns" if wide and _of_one_size([numbers(cells[name], mark)[0] for name in names]) else "files"
+    return "columns" if wide and _of_one_size([numbers(cells[name], ".")[0] for name in names]) else "files"
 
 
 def _overlap(seconds: Sequence[np.ndarray]) -> bool:
@@ -382,8 +336,7 @@ def _of_one_size(columns: Sequence[np.ndarray]) -> bool:
 
 
 def _sites(
-    found: Sequence[Timed], seconds: Sequence[np.ndarray], names: list[str], layout: str, mark: str,
-    file_names: Sequence[str],
+    found: Sequence[Timed], seconds: Sequence[np.ndarray], names: list[str], layout: str, file_names: Sequence[str]
 ) -> list[_Site]:
     """The rows of each site; those of one name in several files are of one site."""
     parts: dict[str, list[_Site]] = {}
@@ -391,7 +344,7 @@ def _sites(
     stems = {re.sub(r"\d+", "", one.table.file.stem) for one in found}
     one_site = len(found) > 1 and len(stems) == 1 and stems != {""} and not _overlap(seconds)  # a file a year
     for one, times_R, file_name in zip(found, seconds, file_names, strict=True):
-        values_RF = np.stack([_values(one.table, name, mark) for name in names], 1)
+        values_RF = np.stack([_values(one.table, name) for name in names], 1)
         row_R = np.arange(offset, offset + len(times_R))
         if layout == "files":
             name = min(stems).strip(" _-.") if one_site else file_name
@@ -411,10 +364,8 @@ def _sites(
     ]
 
 
-def _name_files(files: Sequence[Path], seconds: Sequence[np.ndarray], has_dots: bool) -> list[str]:
+def _name_files(files: Sequence[Path], seconds: Sequence[np.ndarray]) -> list[str]:
     """Return the names of files without their types. A year after a dot goes too, unless it tells two sites apart."""
-    if not has_dots:
-        return [one_line(file.name.partition(".")[0]) for file in files]
     names = [one_line(Path(re.sub(r"(?i)\.(gz|xz|bz2|zip)$", "", file.name)).stem) for file in files]
     sites = [PERIOD.sub("", name) for name in names]
     times: dict[str, list[np.ndarray]] = {}
@@ -424,9 +375,9 @@ def _name_files(files: Sequence[Path], seconds: Sequence[np.ndarray], has_dots: 
     return [name if site in overlapping else site for name, site in zip(names, sites, strict=True)]
 
 
-def _values(table: Table, name: str, mark: str) -> np.ndarray:
+def _values(table: Table, name: str) -> np.ndarray:
     """A column as numbers."""
-    values_R, _ = numbers(table.cells[name], mark)
+    values_R, _ = numbers(table.cells[name], ".")
     wrong = np.flatnonzero(np.isinf(values_R))
     if len(wrong):
         cell = shortened(table.cells[name].iloc[wrong[0]])
@@ -534,7 +485,6 @@ def check_memory(name: str, count: int) -> None:
 def _notes(
     found: Sequence[Timed],
     order: str | None,
-    mark: str,
     left_out: Sequence[str],
     layout: str,
     names: Sequence[str],
@@ -547,8 +497,6 @@ def _notes(
         said.append("dates in another order in each file")
     elif order not in (None, "ymd") and any(len({id(a) for a in one.by_order.values()}) > 0 for one in found):
         said.append(f"dates with the {WRITTEN[order]}")
-    if mark == ",":
-        said.append("decimal commas")
     notes = [f"tables: {', '.join(said)}"] * bool(said)
     used = [name for name in left_out if name != layout]
     if used:

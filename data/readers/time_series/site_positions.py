@@ -11,7 +11,6 @@ from decentralized.data.tables.headers import name_table
 from decentralized.data.tables.notation import choose_marks, parse_amounts, spell_value
 from decentralized.data.tables.table_files import Table, plain_name
 from decentralized.utils.errors import UsageError
-from decentralized.utils.stored.formats import FORMAT
 
 DEGREES = (("longitude", "lon", "long", "lng", "länge", "laengengrad"), ("latitude", "lat", "breite", "breitengrad"))
 PLANE = (("x", "easting"), ("y", "northing"))
@@ -20,11 +19,11 @@ SIGNS = ({"": 1, "E": 1, "W": -1}, {"": 1, "N": 1, "S": -1})  # of what follows 
 
 
 def read_places(
-    raw: Table, sites: Sequence[str], who: str, rules: int = FORMAT
+    raw: Table, sites: Sequence[str], who: str
 ) -> tuple[list[tuple[float, float]], bool]:
     """Return the position of each site, and whether it is in degrees. Raise UsageError for a position that is missing
     or invalid. ``who`` begins the message."""
-    table = name_table(raw, wanted=[name for axis in (*DEGREES, *PLANE) for name in axis], rules=rules)
+    table = name_table(raw, wanted=[name for axis in (*DEGREES, *PLANE) for name in axis])
     written_names = {plain_name(name): name for name in table.cells}
     axes = _find_axes(written_names, DEGREES) or _find_axes(written_names, PLANE)
     if axes is None or len(written_names) < 3:

@@ -11,7 +11,6 @@ from __future__ import annotations
 import datetime
 import math
 from dataclasses import replace
-from functools import partial
 from pathlib import Path
 
 import numpy as np
@@ -19,13 +18,11 @@ import torch
 
 from decentralized.data.core.arrays import Arrays, Owners, ReadOptions
 from decentralized.data.core.file_search import is_about, say_skipped
-from decentralized.data.readers.time_series.legacy import read_first, read_older_places
 from decentralized.data.readers.time_series.series_files import Series, check_memory, read_series
 from decentralized.data.readers.time_series.site_positions import read_places
 from decentralized.data.tables.table_files import choose_tables, is_table, read_table
 from decentralized.data.tasks.regression import Regression
 from decentralized.utils.errors import UsageError
-from decentralized.utils.stored.formats import FORMAT, Rules, record_rules
 
 TEST_SHARE = 0.25  # of the time
 MOST_GAPS = 2  # missing values in what a window shows
@@ -51,16 +48,12 @@ def timeseries(path: Path, options: ReadOptions) -> Arrays:
     """Your own series: tables in ``path``, with a column of times and columns of numbers, of which the first or
     ``--target_column`` is predicted. A site is a file, a column, or what a column says (``--sites``).
     ``positions.csv`` (site, and longitude, latitude or x, y) says where sites are."""
-    if not options.rules.has_any_tables:
-        sites, values_DSF, seconds_D, (places, degrees) = read_first(path)
-        return windows("timeseries", sites, values_DSF, seconds_D, places, degrees, options)
-    files = series_files(path, options.rules)
-    about = [str(file) for file in series_files(path, Rules.before("has_ignored_readme")) if file not in files]
+    files = series_files(path)
+    about = [str(file) for file in list_tables(path) if file not in files]
     series = read_series(files, options)
     where = next((file for file in sorted(path.glob(f"{POSITIONS}.*")) if is_table(file)), None)
-    positions = read_table(where, rules=options.rules) if where else None
-    read = partial(read_places, rules=options.rules) if options.rules.has_one_table_path else read_older_places
-    places, degrees = read(positions, series.sites, "timeseries") if positions else (None, False)
+    positions = read_table(where) if where else None
+    places, degrees = read_places(positions, series.sites, "timeseries") if positions else (None, False)
     arrays = make_samples(series, options, places, degrees)
     notes = [f"{where.name}: {', '.join(positions.notes)}"] if where and positions and positions.notes else []
     skipped = say_skipped(about, "a description of the tables", "descriptions of the tables")
@@ -76,18 +69,21 @@ def make_samples(
         degrees, options, series.unit, series.columns[0],
     )  # fmt: skip
     reading = {"kind": "series", **series.read, "history": options.history, "horizon": options.horizon}
-    reading |= record_rules(options.rules)
     return replace(arrays, notes=tuple(series.notes), reading=reading)
 
 
-def series_files(path: Path, rules: int = FORMAT) -> list[Path]:
-    """The tables of a folder, or the one that is named. (Until format 3 a README.txt among them was an error.)"""
+def list_tables(path: Path) -> list[Path]:
+    """Return the tables of a folder except its positions, or the one that is named."""
     found = [path] if path.is_file() else path.glob("*") if path.is_dir() else []
     named = (file for file in found if not file.name.startswith((".", "~$")) and file.is_file())
     named = (file for file in named if file.name.partition(".")[0] != POSITIONS)
-    files = sorted(choose_tables(named), key=lambda file: file.name)
-    if Rules(rules).has_ignored_readme:
-        files = [file for file in files if not is_about(file.name)] or files
+    return sorted(choose_tables(named), key=lambda file: file.name)
+
+
+def series_files(path: Path) -> list[Path]:
+    """Return these tables without the texts that describe them, such as README.txt."""
+    files = list_tables(path)
+    files = [file for file in files if not is_about(file.name)] or files
     if not files:
         raise UsageError(
             f"timeseries: there are no CSV files in {path}; expected is a header line, then times and values, in one "

@@ -16,10 +16,9 @@ import numpy as np
 
 from decentralized.api.inputs.given_parts import Numbering, Numbers, Part, read_single_labels
 from decentralized.data.core.file_search import listed
-from decentralized.utils.stored.formats import Rules
 
 
-def match_classes(splits: dict[str, Part], rules: Rules) -> dict[str, Part]:
+def match_classes(splits: dict[str, Part]) -> dict[str, Part]:
     """Return the parts with one label for each class name. Warn where their classes differ."""
     numberings = [numbering for part in splits.values() for numbering in part.numberings]
     names = {name for numbering in numberings for name in numbering.numbers}
@@ -28,7 +27,7 @@ def match_classes(splits: dict[str, Part], rules: Rules) -> dict[str, Part]:
         return splits
 
     training = [numbering.numbers for numbering in splits["train"].numberings]
-    if obstacle := find_obstacle(numberings, training, rules):
+    if obstacle := find_obstacle(numberings, training):
         warnings.warn(
             f"the classes of the Datasets differ, but are not matched by name, because {obstacle}: check that a label "
             "means the same class in all of them",
@@ -67,10 +66,8 @@ def has_names_as_labels(part: Part, names: set[str]) -> bool:
     return not names.isdisjoint(np.delete(labels_n, numbered).tolist())
 
 
-def find_obstacle(numberings: Sequence[Numbering], training: Sequence[Numbers], rules: Rules) -> str | None:
+def find_obstacle(numberings: Sequence[Numbering], training: Sequence[Numbers]) -> str | None:
     """Return why names cannot decide the classes, or None."""
-    if not rules.has_followed_datasets:
-        return "the run began without that"
     if not all(numbering.is_followed for numbering in numberings):
         return "the labels may not be the numbers in class_to_idx"
     names = set().union(*(numbering.numbers for numbering in numberings))

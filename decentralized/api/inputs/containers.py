@@ -47,12 +47,11 @@ from decentralized.data.labelling.folder_layouts import labelled_files
 from decentralized.data.labelling.manifest_table import MANIFEST
 from decentralized.data.labelling.part_names import VALIDATION_AS_TEST, name_part_keys, say_parts
 from decentralized.data.labelling.sample_list import Kind
-from decentralized.data.labelling.sample_parts import divide
+from decentralized.data.labelling.sample_parts import draw_test_by_name
 from decentralized.data.readers.audio import AUDIO
 from decentralized.data.readers.image_folders import IMAGES
 from decentralized.data.recognition import recognize
 from decentralized.utils.errors import UsageError
-from decentralized.utils.stored.formats import FORMAT, Rules
 
 Splits = dict[str, Part]  # by train, val and test
 Flags = Mapping[str, Any]
@@ -65,8 +64,7 @@ def gather_data(data: Any, owners: Any = None, flags: Flags | None = None) -> Ga
         return data
     notes: list[str] = []
     flags = flags or {}
-    rules = Rules(flags.get("rules") or FORMAT)
-    splits = match_classes(_read_splits(data, flags, notes), rules)
+    splits = match_classes(_read_splits(data, flags, notes))
     if any(part.balanced_count for split, part in splits.items() if split != "train"):
         notes.append("the sampler of validation or test data is not used: each of their samples counts once")
     if owners is not None:
@@ -79,7 +77,7 @@ def gather_data(data: Any, owners: Any = None, flags: Flags | None = None) -> Ga
         train = join_parts({"train": train, "validation": replace(val, names=_mark_validation(val.names))})
         train = replace(train, val_count=len(val.names), balanced_count=splits["train"].balanced_count)
     parts = [train, splits["test"]] if "test" in splits else [train]
-    return Gathered(parts, list(dict.fromkeys(notes)), rules)
+    return Gathered(parts, list(dict.fromkeys(notes)))
 
 
 def _mark_validation(names: pd.Index) -> pd.Index:
@@ -205,7 +203,7 @@ def _read_dictionary(data: Mapping[Any, Any], flags: Flags, notes: list[str]) ->
             raise UsageError(f"the column {odd[0]} is {describe_object(data[odd[0]])}: give it a value a sample.")
         fields = {key: list_objects(one) or convert_array(make_plain(one), key) for key, one in data.items()}
         return {"train": choose_fields(fields, flags, notes)}
-    if "train" in name_part_keys(data, flags.get("rules") or FORMAT).values():
+    if "train" in name_part_keys(data).values():
         return _read_parts(data, flags, notes)
     return _read_owners(of_owners, flags, notes)
 
@@ -218,7 +216,7 @@ def _is_column(value: Any) -> bool:
 def _read_parts(data: Mapping[str, Any], flags: Flags, notes: list[str]) -> Splits:
     """Return the parts that a dictionary names."""
     splits: Splits = {}
-    parts = name_part_keys(data, flags.get("rules") or FORMAT)
+    parts = name_part_keys(data)
     notes += say_parts(parts)
     for name, value in data.items():
         split = parts.get(name)
@@ -288,26 +286,23 @@ def _read_path(path: Path, flags: Flags, notes: list[str]) -> Splits:
     label = flags.get("label_column")
     if not os.path.exists(path):
         raise UsageError(f"the file or folder {path} does not exist: check the path.")
-    rules = max(flags.get("rules") or FORMAT, Rules.before("has_joined_headers"))  # paths came with format 8
-    reader = flags.get("dataset_name") or recognize(str(path), flags.get("text_column"), label, rules)
+    reader = flags.get("dataset_name") or recognize(str(path), flags.get("text_column"), label)
     kind = {IMAGES.dataset: IMAGES, AUDIO.dataset: AUDIO}.get(reader)
     splits: Splits = {}
     if kind is not None and path.is_dir() and not (path / MANIFEST).exists():
-        splits = _read_class_folders(path, kind, label, Rules(rules), notes)
+        splits = _read_class_folders(path, kind, label, notes)
     elif reader in ("table", "timeseries") or (reader == "text" and not _has_text_files(path)):
-        splits = _read_tables(path, label, rules, notes)
+        splits = _read_tables(path, label, notes)
     if "train" not in splits:
         raise UsageError(f"{path} is read only alone, as data=PATH: in a dictionary, give tables or class folders.")
     return splits
 
 
-def _read_class_folders(path: Path, kind: Kind, label: str | None, rules: Rules, notes: list[str]) -> Splits:
+def _read_class_folders(path: Path, kind: Kind, label: str | None, notes: list[str]) -> Splits:
     """Return the paths of the images or clips in class folders, with their labels."""
-    # A stored run finds its data by a name that includes this draw. Newer rules draw again, by content.
-    by_place = Rules.before("has_draw_by_content")
-    found = labelled_files(path, kind, rules if rules.has_longer_part_names else by_place, label)
-    if found.needs_test:
-        divide(path, found, kind, rules=by_place)
+    found = labelled_files(path, kind, label)
+    if found.needs_test:  # A run finds its data by a name that includes this draw. It then draws again, by content.
+        draw_test_by_name(path, found, kind)
     notes += found.notes
     notes += [f"left out of {path}: {reason}" for reason in found.skipped]
     splits = {}
@@ -322,10 +317,10 @@ def _read_class_folders(path: Path, kind: Kind, label: str | None, rules: Rules,
     return splits
 
 
-def _read_tables(path: Path, label: str | None, rules: int, notes: list[str]) -> Splits:
+def _read_tables(path: Path, label: str | None, notes: list[str]) -> Splits:
     """Return the cells of a table, or of all tables in a folder, joined by their part."""
-    label_names = RoleRequest("features", ReadOptions(label_column=label, rules=Rules(rules))).label_names
-    sources, file_notes = read_sources(path, label_names, rules)
+    label_names = RoleRequest("features", ReadOptions(label_column=label)).label_names
+    sources, file_notes = read_sources(path, label_names)
     sources, column_notes = match_sources(sources, label_names)
     notes += file_notes + column_notes
     tables_by_split: dict[str, dict[str, Part]] = {}

@@ -21,7 +21,6 @@ from decentralized.data.labelling.column_roles import LABEL_NAMES
 from decentralized.data.readers.audio import RATE
 from decentralized.data.tables.nested_cells import simplify
 from decentralized.utils.errors import UsageError
-from decentralized.utils.stored.formats import FORMAT, Rules
 
 READERS = ("table", "text", "imagefolder", "audiofolder", "timeseries")
 
@@ -64,7 +63,6 @@ def unpack_column(gathered: Gathered, flags: Mapping[str, Any]) -> Gathered:
     first = gathered.parts[0]
     if not isinstance(first.inputs, pd.DataFrame) or first.file is not None or flags.get("text_column"):
         return gathered
-    flags = {**flags, "rules": gathered.rules}
     input_names = _find_input_columns(first.inputs, flags)
     if not input_names:
         return gathered
@@ -83,7 +81,7 @@ def unpack_column(gathered: Gathered, flags: Mapping[str, Any]) -> Gathered:
         chosen = choose_fields(fields, flags, notes, large=list(map(str, input_names)))
         owners = part.owners if chosen.owners is None else chosen.owners
         parts.append(replace(part, inputs=chosen.inputs, labels=chosen.labels, owners=owners))
-    return Gathered(parts, list(dict.fromkeys(notes)), gathered.rules)
+    return Gathered(parts, list(dict.fromkeys(notes)))
 
 
 def _find_input_columns(frame: pd.DataFrame, flags: Mapping[str, Any]) -> list[Any]:
@@ -92,14 +90,13 @@ def _find_input_columns(frame: pd.DataFrame, flags: Mapping[str, Any]) -> list[A
     reserved_names = {*LABEL_NAMES, str(flags.get("label_column")).lower(), str(flags.get("owner_column")).lower()}
     columns = {name: column for name, column in frame.items() if str(name).lower() not in reserved_names}
     image_names = [name for name, column in columns.items() if isinstance(column.iloc[0], Image.Image)]
-    if Rules(flags.get("rules") or FORMAT).has_nested_cells:
-        image_names += [name for name, column in columns.items() if _is_file(column.iloc[0])]
+    image_names += [name for name, column in columns.items() if _is_file(column.iloc[0])]
     if len(columns) == 1:
         [only_column] = columns.values()
         items = list_objects(only_column)
         if items and (get_shape(items[0]) or find_media(items)):
             return list(columns)
-    if image_names or not Rules(flags["rules"]).has_column_roles:
+    if image_names:
         return image_names
     used_names = [name for name in columns if str(name) not in list_ignored(flags)]
     reader = flags.get("dataset_name")

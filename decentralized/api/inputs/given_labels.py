@@ -6,7 +6,8 @@ Legend: k samples of all parts, C classes.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
+from typing import Any
 
 import torch
 from torch import Tensor
@@ -17,15 +18,13 @@ from decentralized.data.annotations.label_lists import are_probabilities, are_so
 from decentralized.data.tasks.classification import Classification
 from decentralized.data.tasks.task import Task
 from decentralized.utils.errors import UsageError
-from decentralized.utils.stored.formats import Rules
 
 NO_LABEL = -1  # the target of a sample that is left out
+FRAME_LABELS = ("label", "labels", "target", "class", "y", "outcome")
 
 
 def settle_classes(targets: Sequence[Tensor], task: Task, gathered: Gathered) -> tuple[list[Tensor], Task, list[str]]:
     """Return the targets of each part, their task, and notes. A sample without a label gets NO_LABEL."""
-    if not Rules(gathered.rules).has_annotations:
-        return list(targets), task, []
     if not isinstance(task, Classification):
         return list(targets), task, _say_probabilities(targets, task)
     counts: dict[str, Counter[str]] = {"train": Counter(), "val": Counter(), "test": Counter()}
@@ -57,3 +56,9 @@ def _say_probabilities(targets: Sequence[Tensor], task: Task) -> list[str]:
     if values_kC.ndim == 1 and len(targets) > 1 and are_soft_labels(targets[0].numpy(), targets[-1].numpy()):
         return ["y looks like probabilities, but holds regression targets: to train a classifier, pass y > 0.5"]
     return []
+
+
+def guess_frame_label(names: Iterable[Any]) -> Any:
+    """Return the only column of a DataFrame that has a usual name of labels, or None. The name of a run includes it."""
+    fitting = [name for name in names if str(name).lower() in FRAME_LABELS]
+    return fitting[0] if len(fitting) == 1 else None

@@ -17,10 +17,8 @@ from torch import Tensor
 from decentralized.data.annotations.label_lists import are_probabilities
 from decentralized.data.core.file_search import listed
 from decentralized.data.tables.table_files import Table
-from decentralized.former_names import forward_names
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.machine import memory
-from decentralized.utils.stored.formats import FORMAT
 
 FORMS = (
     "pass (X, y), (X, y, X_test, y_test), a DataFrame with a label column, a Dataset of PyTorch or Hugging Face, a "
@@ -84,7 +82,6 @@ class Gathered:
 
     parts: list[Part]
     notes: list[str] = field(default_factory=list)
-    rules: int = FORMAT
 
     @property
     def class_numbers(self) -> Numbers:
@@ -358,6 +355,3 @@ def convert_array(values: Any, name: str = "y") -> np.ndarray:
         raise UsageError(
             f"the items of {name} differ in shape or type: pass {advice if name == 'y' else 'items of one shape'}."
         ) from error
-
-
-forward_names(__name__)

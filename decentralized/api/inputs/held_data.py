@@ -18,8 +18,9 @@ from decentralized.api.inputs.user_data import GivenData, order_owners
 from decentralized.data.columns.cell_counts import FEW
 from decentralized.data.core.arrays import ReadOptions
 from decentralized.data.readers.feature_table import TableData
+from decentralized.data.tables.nested_cells import write_cell
 from decentralized.data.tables.notation import spell_value
-from decentralized.data.tables.table_files import Table, plain_name, write_cell
+from decentralized.data.tables.table_files import Table, plain_name
 from decentralized.utils.files import read_bytes
 from decentralized.utils.registry import DATASETS
 

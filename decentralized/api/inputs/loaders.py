@@ -23,7 +23,6 @@ from torch.utils.data import (
 
 from decentralized.api.inputs.given_parts import MOST_WHOLE, Gathered, Part, convert_array, read_single_labels
 from decentralized.utils.errors import UsageError
-from decentralized.utils.stored.formats import Rules
 
 NEARLY_EQUAL = 1.25  # the ratio of two classes' total weights; programs often count the classes before they split
 
@@ -106,8 +105,6 @@ def weigh_classes(gathered: Gathered, settings: Mapping[str, Any]) -> dict[str, 
         obstacle = "only some owners have one"
     elif rivals := [name for name in ("loss", "dp_noise", "label_kind") if settings.get(name)]:
         obstacle = f"{rivals[0]}= is set"
-    elif not Rules(gathered.rules).has_followed_datasets:
-        obstacle = "the run began without it"
     else:
         gathered.notes.append("the sampler balances the classes, so class_weights='balanced' is set (None removes it)")
         return {"class_weights": "balanced"}

@@ -37,7 +37,8 @@ from decentralized.data.labelling.column_roles import TEXT_COLUMNS, find_name
 from decentralized.data.readers.audio import AUDIO
 from decentralized.data.readers.image_folders import IMAGES
 from decentralized.data.readers.text_files import TABLES
-from decentralized.data.tables.table_files import plain_name, shortened, write_cell
+from decentralized.data.tables.nested_cells import write_cell
+from decentralized.data.tables.table_files import plain_name, shortened
 from decentralized.training.prediction.trained_model import TrainedModel
 from decentralized.utils.errors import UsageError
 

@@ -33,11 +33,9 @@ from decentralized.api.inputs.loaders import open_loader
 from decentralized.data.core.arrays import ReadOptions
 from decentralized.data.core.file_search import listed
 from decentralized.data.core.held_files import HeldFile
-from decentralized.data.labelling import legacy
 from decentralized.data.labelling.column_roles import RoleRequest, choose_labels
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.machine import memory
-from decentralized.utils.stored.formats import FORMAT, Rules
 
 READ_AGAIN = 32  # samples by which random transforms are noticed
 LONGEST_STREAM = 1_000_000  # samples of a stream that does not say its length
@@ -239,8 +237,7 @@ def choose_fields(
     _check_lengths(fields)
     large = large or [name for name, values in fields.items() if not _is_cell(next(iter(values)))]
     is_tuple = _are_positions(fields)
-    rules = Rules(flags.get("rules") or FORMAT)
-    label = flags.get("label_column") or _guess_label(fields, list(fields), is_tuple, rules)
+    label = flags.get("label_column") or _guess_label(fields, list(fields), is_tuple)
     if not is_tuple and list(large) == [label] and isinstance(fields[large[0]][0], list):  # only labels are lists
         return make_part(pd.DataFrame({name: pd.Series(list(values)) for name, values in fields.items()}))
     if not is_tuple and (not large or flags.get("text_column")):
@@ -255,7 +252,7 @@ def choose_fields(
     if has_index:
         notes.append("item 0 of a sample is its index, and is left out")
         names = names[1:]
-    label = label or _guess_label(fields, names, is_tuple, rules)
+    label = label or _guess_label(fields, names, is_tuple)
     if label is None and has_labels and not (is_tuple and len(names) == 1):
         raise UsageError(f"the samples are dictionaries of {listed(names, 8)}: name the label with label_column=.")
     candidates = [name for name in names if name != label]
@@ -349,11 +346,9 @@ def _find_field(fields: Fields, asked: Any, flag: str) -> str | None:
     raise UsageError(f"{flag} is {asked!r}, but the samples have the items {listed(list(fields), 8)}.")
 
 
-def _guess_label(fields: Fields, names: Sequence[str], is_tuple: bool, rules: Rules) -> str | None:
+def _guess_label(fields: Fields, names: Sequence[str], is_tuple: bool) -> str | None:
     """Return the field with a usual name. Of tuples it is the first single value after the input that does not number
     the samples, or else the second item."""
-    if not is_tuple and not rules.has_column_roles:
-        return legacy.guess_label_field(names)
     if not is_tuple:  # the field x of a record is its input, and no coordinate
         candidates = [name for name in names if name.lower() != "x"]
         labels, _ = choose_labels(candidates, RoleRequest("features", ReadOptions()))

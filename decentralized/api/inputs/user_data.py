@@ -18,7 +18,7 @@ import torch
 from torch import Tensor
 
 from decentralized.api.inputs.containers import gather_data
-from decentralized.api.inputs.given_labels import NO_LABEL, settle_classes
+from decentralized.api.inputs.given_labels import NO_LABEL, guess_frame_label, settle_classes
 from decentralized.api.inputs.given_parts import (
     COPIES,
     FORMS,
@@ -42,13 +42,13 @@ from decentralized.data.columns.row_sources import tabulate_frame
 from decentralized.data.core.arrays import Arrays, Owners, ReadOptions
 from decentralized.data.core.file_search import listed
 from decentralized.data.core.holdout import split_validation
-from decentralized.data.core.kinds import arrange_channels as arrange_channels, describe_samples, quantize_pixels
+from decentralized.data.core.kinds import arrange_channels, describe_samples, quantize_pixels
 from decentralized.data.core.user_arrays import given
-from decentralized.data.labelling import legacy
 from decentralized.data.labelling.column_roles import RoleRequest, choose_labels, describe_label_choice
 from decentralized.data.readers.feature_table import encode_rows, list_unnamed
 from decentralized.data.readers.image_files import Reading
 from decentralized.data.readers.tokens import Tokenizer
+from decentralized.data.tables.cell_style import recall_style
 from decentralized.data.tables.table_files import plain_name
 from decentralized.data.tasks.classification import Classification
 from decentralized.data.tasks.multilabel import UNKNOWN, Multilabel
@@ -59,7 +59,6 @@ from decentralized.utils.digest import digest_json, digest_tensors
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.machine import memory
 from decentralized.utils.registry import DATASETS
-from decentralized.utils.stored.formats import FORMAT, Rules, recall_rules
 
 TEST_SHARE = 0.2  # of the samples, where no test samples are given
 RAW_SAMPLES = 8  # test samples that are also kept as they were given
@@ -118,7 +117,7 @@ def register_data(data: Any, label_column: str | None = None) -> GivenData:
 
 def _choose_fit(arrays: Arrays, options: ReadOptions) -> Arrays:
     """Return images with the ``image_fit`` that is asked for. The name of the data does not depend on it."""
-    if options.image_fit and "fit" in arrays.reading and options.rules.has_fitted_arrays:
+    if options.image_fit and "fit" in arrays.reading:
         return replace(arrays, reading={**arrays.reading, "fit": options.image_fit})
     return arrays
 
@@ -132,7 +131,7 @@ def _read(data: Any, label_column: str | None) -> tuple[Arrays, pd.Index, np.nda
         return data, pd.RangeIndex(count), np.arange(count), pd.RangeIndex(len(data.test_targets_m))
     gathered = gather_data(data)
     column_notes: tuple[str, ...] = ()
-    if label_column is None and Rules(gathered.rules).has_column_roles:
+    if label_column is None:
         label_column, column_notes = _choose_label(gathered.parts[0])
     tables, labels = zip(*(_split_part(part, label_column) for part in gathered.parts), strict=True)
     columns = {"columns": list(map(str, tables[0].columns))} if isinstance(tables[0], pd.DataFrame) else {}
@@ -147,7 +146,7 @@ def _read(data: Any, label_column: str | None) -> tuple[Arrays, pd.Index, np.nda
     index, test_index, raw_inputs = gathered.parts[0].names, gathered.parts[-1].names, inputs[-1]
     unchanged = [part.float() if part.dim() == 4 and part.is_floating_point() else part for part in inputs]
     inputs, reading = _scale_images(inputs)
-    targets, task, label_type = read_labels(labels, gathered.rules)
+    targets, task, label_type = read_labels(labels)
     targets, task, label_notes = settle_classes(targets, task, gathered)
     rows, test_rows = np.arange(len(index)), len(index) + np.arange(len(test_index))
     if task.one_class and any(bool((part == NO_LABEL).any()) for part in targets):
@@ -271,7 +270,7 @@ def _say_row_numbers(table: Any) -> tuple[str, ...]:
 def _split_table(table: pd.DataFrame, label_column: str | None) -> tuple[pd.DataFrame, pd.Series]:
     """Return the columns of features, and that of labels."""
     if label_column is None:
-        label_column = legacy.guess_frame_label(table.columns)
+        label_column = guess_frame_label(table.columns)
         if label_column is None:
             names = ", ".join(map(str, table.columns[:12]))
             raise UsageError(f"the label column is not clear: set label_column= to one of {names}.")
@@ -382,13 +381,13 @@ def encode_frame(frame: pd.DataFrame, reading: Mapping[str, Any]) -> Tensor:
     """Return the inputs of new rows for the model of a table. Warn of cells that the model does not know."""
     if frame.columns.dtype.kind in "iu" and (names := list_unnamed(reading, frame.shape[1])):
         frame = frame.set_axis(names, axis=1)
-    inputs_RF, notes = encode_rows(tabulate_frame(frame, recall_rules(reading)), reading)
+    inputs_RF, notes = encode_rows(tabulate_frame(frame, recall_style(reading)), reading)
     for note in notes:
         warnings.warn(note, stacklevel=5)
     return inputs_RF
 
 
-def read_labels(parts: Sequence[Any], rules: int = FORMAT) -> tuple[list[Tensor], Task, str | None]:
+def read_labels(parts: Sequence[Any]) -> tuple[list[Tensor], Task, str | None]:
     """Return the labels as a task has them, the task, and the type of the names of classes: words and whole numbers are
     classes, fractions are values, several columns of 0 and 1 are findings, or classes where each row has one.
     NaN among them is an unknown finding."""
@@ -401,7 +400,7 @@ def read_labels(parts: Sequence[Any], rules: int = FORMAT) -> tuple[list[Tensor]
     if both.ndim > 1:
         columns = list(getattr(parts[0], "columns", range(both.shape[1])))
         names = [str(column) for column in columns]
-        if unknown and Rules(rules).has_unknown_labels_in_arrays and set(both[~pd.isna(both)].tolist()) == {0, 1}:
+        if unknown and set(both[~pd.isna(both)].tolist()) == {0, 1}:
             filled = [np.where(pd.isna(part), UNKNOWN, part.astype(np.float32)).astype(np.uint8) for part in arrays]
             return list(map(torch.from_numpy, filled)), Multilabel(names), None
         if unknown or not np.isin(both, (0, 1)).all():

@@ -10,17 +10,16 @@ import numpy as np
 import pandas as pd
 
 from decentralized.api.inputs.containers import gather_data
+from decentralized.api.inputs.given_labels import guess_frame_label
 from decentralized.api.inputs.given_parts import Gathered, Part, convert_array, fill_owners
 from decentralized.api.inputs.held_data import HeldData, keep_whole_classes, list_cells, spell_classes
 from decentralized.data.columns.column_file import request_features
 from decentralized.data.columns.row_sources import Source, tabulate_frame
 from decentralized.data.core.arrays import ReadOptions
-from decentralized.data.labelling import legacy
 from decentralized.data.labelling.column_roles import LABEL_NAMES, decide_roles
 from decentralized.data.readers.feature_table import TableData, make_samples
 from decentralized.data.tables.table_files import Table, one_line, plain_name
 from decentralized.utils.errors import UsageError
-from decentralized.utils.stored.formats import FORMAT
 
 
 class Frames(HeldData):
@@ -33,7 +32,7 @@ class Frames(HeldData):
         super().__init__(gathered)
         self.parts = parts
         self._given_label = label
-        self.label = label or legacy.guess_frame_label(parts[0].columns)  # stored runs know their data by it
+        self.label = label or guess_frame_label(parts[0].columns)  # stored runs know their data by it
 
     def has_only_numbers(self, label_column: str | None) -> bool:
         """Return whether all columns but the labels are numbers."""
@@ -53,12 +52,12 @@ class Frames(HeldData):
 
     def make_samples(self, options: ReadOptions) -> TableData:
         """Return the samples, with what the types of the columns add to those of a file."""
-        label = self._given_label if options.rules.has_column_roles else self.label
+        label = self._given_label
         usual = (plain_name(label),) if label else ()
         if options.label_column is None and label and not options.columns:
             options = dataclasses.replace(options, label_column=one_line(label))
         label = options.label_column
-        if label is None and options.rules.has_column_roles:
+        if label is None:
             chosen = decide_roles([self._sources[0].table], request_features(options, usual)).label
             label = chosen if plain_name(chosen or "") in LABEL_NAMES else None  # a result may well be a count
         options, notes = keep_whole_classes(self._frames[0], label, options)
@@ -84,13 +83,13 @@ def list_sources(gathered: Gathered, frames: list[pd.DataFrame]) -> list[Source]
     for part, frame, (place, split) in zip(gathered.parts, frames, places, strict=True):
         end = len(frame) - part.val_count
         for rows, name in ((slice(end), split), (slice(end, None), "val"))[: 1 + bool(part.val_count)]:
-            sources.append(Source(tabulate_part(part, frame.iloc[rows], gathered.rules), place, name, part.names[rows]))
+            sources.append(Source(tabulate_part(part, frame.iloc[rows]), place, name, part.names[rows]))
     return sources
 
 
-def tabulate_part(part: Part, frame: pd.DataFrame, rules: int = FORMAT) -> Table:
+def tabulate_part(part: Part, frame: pd.DataFrame) -> Table:
     """Return a DataFrame as a table; cells that come from a file keep what that says of them."""
-    table = tabulate_frame(frame, rules)
+    table = tabulate_frame(frame)
     return (
         table if part.file is None else dataclasses.replace(table, types=part.file.types, separator=part.file.separator)
     )

@@ -20,7 +20,7 @@ from decentralized.api.inputs.held_data import HeldData
 from decentralized.api.inputs.user_data import find_owners, read_labels, shape_targets
 from decentralized.data.core.arrays import Arrays, ReadOptions
 from decentralized.data.core.held_files import HeldFile, read_content
-from decentralized.data.core.holdout import draw_by_content, split_validation
+from decentralized.data.core.holdout import draw_by_content
 from decentralized.data.core.near_copies import group_if_images
 from decentralized.data.labelling.sample_list import Kind
 from decentralized.data.labelling.sample_parts import TEST_SHARE
@@ -48,7 +48,7 @@ class Media(HeldData):
         items = [one for part in gathered.parts for one in list_objects(part.inputs) or convert_array(part.inputs, "X")]
         self._names = gathered.name_samples()
         self._files = hold_files(items, self._names, self.kind, rate)
-        targets, self._task, self._label_type = read_labels([part.labels for part in gathered.parts], gathered.rules)
+        targets, self._task, self._label_type = read_labels([part.labels for part in gathered.parts])
         targets, self._task, self._label_notes = settle_classes(targets, self._task, gathered)
         self._targets_k = torch.cat(targets)
 
@@ -63,17 +63,13 @@ class Media(HeldData):
         """Decode the files, and return them as training and test samples."""
         task, targets_k, order_k = self._order_samples()
         strata_k = task.strata(shape_targets(targets_k, task))
-        is_by_content = options.rules.has_draw_by_content
         has_test_part = len(self.gathered.parts) > 1
         drawn_from = self.gathered.parts[-1].drawn_from
 
         # 1. Give the samples their parts. An empty part means that the content of the file will decide.
         split_k = np.array(self.gathered.list_splits(), object)
         names = self._names
-        if not has_test_part and not is_by_content:
-            _, drawn = split_validation(strata_k[order_k], TEST_SHARE, seed=0)
-            split_k[order_k[drawn.numpy()]] = "test"
-        elif drawn_from and is_by_content:
+        if drawn_from:
             split_k[[file in drawn_from for file in self._files]] = ""
             names = [name.removeprefix("test ") for name in names]
 
@@ -85,8 +81,8 @@ class Media(HeldData):
         inputs_k = decoded.inputs
 
         # 3. Draw test samples by their content, and move them to the end.
-        digest_k = self.kind.digest_files(decoded.kept(files)) if is_by_content else None
-        if digest_k is not None and (split_k[kept_k] == "").any():
+        digest_k = self.kind.digest_files(decoded.kept(files))
+        if (split_k[kept_k] == "").any():
             split_k[self._draw_test(kept_k, split_k, strata_k.numpy(), digest_k, inputs_k)] = "test"
             test_last_k = np.argsort(split_k[kept_k] == "test", kind="stable")
             kept_k = kept_k[test_last_k]

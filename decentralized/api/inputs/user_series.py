@@ -24,12 +24,13 @@ from decentralized.data.labelling.column_roles import RoleRequest, choose_labels
 from decentralized.data.readers.feature_table import TableData
 from decentralized.data.readers.time_series.series_files import join_series, read_series
 from decentralized.data.readers.time_series.windows import make_samples, series_files
-from decentralized.data.tables.table_files import SAMPLE, Table, plain_name, write_cell
+from decentralized.data.tables.nested_cells import write_cell
+from decentralized.data.tables.separated_text import SAMPLE
+from decentralized.data.tables.table_files import Table, plain_name
 from decentralized.data.tables.time_columns import TIME_NAMES
 from decentralized.training.prediction.forecast import choose_options, forecast_sites
 from decentralized.training.prediction.trained_model import TrainedModel
 from decentralized.utils.errors import UsageError
-from decentralized.utils.stored.formats import Rules
 
 OF_SERIES = ("history", "horizon", "target_column", "sites")  # flags
 
@@ -113,7 +114,7 @@ def has_series(gathered: Gathered, flags: Mapping[str, Any]) -> bool:
         return False
     names = {plain_name(str(name)) for name in part.inputs.columns}
     is_asked = any(flags.get(name) for name in OF_SERIES)
-    options = ReadOptions(rules=Rules(gathered.rules))
+    options = ReadOptions()
     labels, _ = choose_labels(list(names), RoleRequest("features", options))
     if flags.get("columns") or labels:
         return is_asked and not all(kind.kind in "biuf" for kind in part.inputs.dtypes)

@@ -19,7 +19,6 @@ from decentralized.data.columns.row_sources import tabulate_frame
 from decentralized.data.core.arrays import ReadOptions
 from decentralized.data.core.file_search import listed
 from decentralized.data.exports.tools import read_exports
-from decentralized.data.labelling import legacy
 from decentralized.data.labelling.column_roles import (
     LABEL_NAMES,
     OWNER_COLUMNS,
@@ -34,7 +33,8 @@ from decentralized.data.readers.feature_table import TableData
 from decentralized.data.readers.text_dataset import make_samples
 from decentralized.data.readers.text_files import Text, is_in_words, read_rows
 from decentralized.data.tables.nested_cells import hold_cells
-from decentralized.data.tables.table_files import SAMPLE, plain_name
+from decentralized.data.tables.separated_text import SAMPLE
+from decentralized.data.tables.table_files import plain_name
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.notes import Note, get_fact, get_kind
 
@@ -57,7 +57,7 @@ class Texts(HeldData):
         self._tables = []
         splits = gathered.list_splits()
         for k, (part, frame) in enumerate(zip(parts, self._frames, strict=True)):
-            table, start = tabulate_part(part, frame, gathered.rules), k * len(parts[0].names)
+            table, start = tabulate_part(part, frame), k * len(parts[0].names)
             cells = pd.DataFrame({name: hold_cells(column) for name, column in table.cells.items()}, dtype=object)
             table = replace(table, file=Path("the data"), cells=cells, line_R=table.line_R + start)
             for split in dict.fromkeys(own := splits[start : start + len(frame)]):
@@ -72,16 +72,11 @@ class Texts(HeldData):
         frame = self._frames[0]
         names = self.gathered.name_samples()
         options = replace(options, label_column=self._label or options.label_column)
-        usual = () if options.rules.has_column_roles else legacy.OF_GIVEN_TEXTS
-        tables = [self._tables[0][0]]
-        if options.rules.has_tool_readers:
-            tables, _ = read_exports(tables, options)
-        roles = decide_roles(tables, RoleRequest("texts", options, usual_labels=usual))
+        tables, _ = read_exports([self._tables[0][0]], options)
+        roles = decide_roles(tables, RoleRequest("texts", options))
         labels = [name for name in roles.labels if name in frame]
         text = options.text_column or find_text_column(frame, *labels, options.owner_column) or self._text
         options = replace(options, text_column=text)
-        if labels and not options.rules.has_column_roles:
-            options = replace(options, label_column=",".join(labels))
         has_only_texts = frame.shape[1] == (2 if self.gathered.has_owners else 1)
         if not labels and not options.language and has_only_texts:
             raise UsageError("the texts have no labels: pass (texts, labels), or model='gpt' for a language model.")

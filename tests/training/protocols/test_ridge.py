@@ -13,7 +13,8 @@ from torch.testing._internal.distributed.fake_pg import FakeStore
 import decentralized as dl
 from decentralized import main, main_pruned
 from decentralized.training.protocols import load_protocol
-from decentralized.training.protocols.ridge import PENALTIES, Sums, solve_ridge
+from decentralized.training.protocols.ridge import Sums, solve_ridge
+from decentralized.training.protocols.ridge_penalty import PENALTIES
 from decentralized.training.setup.build import build
 from decentralized.utils.args import Config
 from decentralized.utils.errors import UsageError

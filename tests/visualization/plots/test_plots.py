@@ -28,8 +28,9 @@ from decentralized.utils.stored.run_files import (
     write_predictions,
 )
 from decentralized.utils.stored.run_result import Metric, Result
+from decentralized.visualization.drawing.fonts import plain
 from decentralized.visualization.drawing.measures import LOSS
-from decentralized.visualization.drawing.style import plain, style
+from decentralized.visualization.drawing.style import style
 from decentralized.visualization.plots.class_plots import draw_class_mix, draw_confusion
 from decentralized.visualization.plots.figures import draw_figures, plot_run
 from decentralized.visualization.plots.several_runs import (

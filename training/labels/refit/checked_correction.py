@@ -73,8 +73,7 @@ def correct_labels(
     cheap_v: Tensor | None = None,
     memorized_nC: Tensor | None = None,
     *,
-    seed: int | None = 0,
-    has_spared_classes: bool = True,
+    seed: int = 0,
     is_spared_n: Tensor | None = None,
     groups: tuple[Tensor, Tensor] | None = None,
     draws: int = DRAWS,
@@ -85,13 +84,12 @@ def correct_labels(
     ``layer_CA`` is the last linear layer of a model that has learned the cheap labels, with its bias as a last column.
     The features are its inputs. ``cheap_v``: the cheap labels of the checked samples, or -1 where they have none.
     ``memorized_nC``: the part of each sample's logits that the model has learned from this sample alone.
-    ``seed``: of the folds. ``has_spared_classes``: the samples ``is_spared_n`` keep their labels, by default those of
+    ``seed``: of the folds. The samples ``is_spared_n`` keep their labels, by default those of
     :func:`find_unjudged`. ``groups``: of the samples [n] and of the checked ones [v], such as their patients.
     ``draws``: of the folds, at most. ``weights_v``: of checked samples with other class shares (checked_draw.py).
     """
     if is_spared_n is None:
         is_spared_n = find_unjudged(cheap_n, checked_v, cheap_v)
-    is_spared_n = is_spared_n & has_spared_classes
     places_s, weights_s = draw_stand_ins(cheap_n, is_spared_n, len(checked_v), seed)
     refit = refit_last_layer(
         layer_CA,
@@ -125,7 +123,7 @@ def has_pairs(cheap_v: Tensor) -> bool:
     return bool((cheap_v >= 0).sum() >= FEWEST_PAIRS)
 
 
-def find_unjudged(cheap_n: Tensor, checked_v: Tensor, cheap_v: Tensor | None, may_be_skipped: bool = True) -> Tensor:
+def find_unjudged(cheap_n: Tensor, checked_v: Tensor, cheap_v: Tensor | None) -> Tensor:
     """Return which labels [n] have a class that the checked samples neither confirm nor refute. They refute one that
     several of them have as their cheap label, and none truly has, such as a labeller's fallback. But if that label is
     far rarer among them, the checker has skipped the class."""
@@ -133,9 +131,7 @@ def find_unjudged(cheap_n: Tensor, checked_v: Tensor, cheap_v: Tensor | None, ma
     if cheap_v is not None:
         classes, counts = cheap_v.unique(return_counts=True)
         is_refuted_n = torch.isin(cheap_n, classes[counts >= FEWEST_REFUTING])
-        if may_be_skipped:
-            is_refuted_n &= ~find_avoided(cheap_n, cheap_v)
-        is_judged_n |= is_refuted_n
+        is_judged_n |= is_refuted_n & ~find_avoided(cheap_n, cheap_v)
     return ~is_judged_n
 
 
@@ -157,7 +153,7 @@ def regress_logits(before_nC: Tensor, after_nC: Tensor) -> Tensor:
 # ---- the refit ------------------------------------------------------------------------------------------------------
 
 
-def draw_stand_ins(labels_n: Tensor, is_spared_n: Tensor, v: int, seed: int | None) -> tuple[Tensor, Tensor]:
+def draw_stand_ins(labels_n: Tensor, is_spared_n: Tensor, v: int, seed: int) -> tuple[Tensor, Tensor]:
     """Return the places [s] of the spared samples that join v checked ones in a refit, and their weights [s].
 
     Without them the refit would learn that their classes never occur. Each class weighs as much as its labels would in
@@ -165,7 +161,7 @@ def draw_stand_ins(labels_n: Tensor, is_spared_n: Tensor, v: int, seed: int | No
     sizes_C = labels_n[is_spared_n].bincount()
     classes = sizes_C.nonzero()[:, 0].tolist()
     checked_share = v / max(v, int((~is_spared_n).sum()))
-    generator = numpy_rng(seed or 0, "stand-ins")
+    generator = numpy_rng(seed, "stand-ins")
     places: list[int] = []
     weights: list[float] = []
     for c in classes:
@@ -182,7 +178,7 @@ def refit_last_layer(
     features_vF: Tensor,
     labels_v: Tensor,
     weights_v: Tensor | None = None,
-    seed: int | None = 0,
+    seed: int = 0,
     group_v: Tensor | None = None,
     draws: int = DRAWS,
 ) -> Refit:
@@ -194,7 +190,7 @@ def refit_last_layer(
     weights_v = torch.ones(len(labels_v)) if weights_v is None else weights_v.float() / weights_v.float().mean()
     directions_AR = choose_directions(layer_CA, inputs_vA, has_bias=layer_CA.shape[1] > features_vF.shape[1])
     draws = min(draws, MOST_DRAWN_LOGITS // (len(labels_v) * len(layer_CA)))
-    further_seeds = [] if seed is None else [derive_seed(seed, "draw", draw) for draw in range(1, draws)]
+    further_seeds = [derive_seed(seed, "draw", draw) for draw in range(1, draws)]
     fold_vD = torch.stack([draw_grouped_folds(len(labels_v), group_v, drawn) for drawn in (seed, *further_seeds)], 1)
     losses, layers, held_out = [], [], []
     for scale in SCALES if layer_CA.any() else SCALES[:1]:
@@ -207,7 +203,7 @@ def refit_last_layer(
     return Refit(torch.tensordot(shares_K, torch.stack(layers), 1), torch.tensordot(shares_K, torch.stack(held_out), 1))
 
 
-def draw_grouped_folds(v: int, group_v: Tensor | None, seed: int | None) -> Tensor:
+def draw_grouped_folds(v: int, group_v: Tensor | None, seed: int) -> Tensor:
     """Return the fold [v] of each sample. A held-out sample whose group is fitted would reward memorizing it."""
     if group_v is not None:
         groups, number_v = group_v.unique(return_inverse=True)

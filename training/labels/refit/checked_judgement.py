@@ -55,10 +55,8 @@ def find_checked(job: Job, ids_n: Tensor) -> np.ndarray:
 
 def find_spared(job: Job) -> Tensor:
     """Return which training samples [n] keep their label, because the checked ones say nothing on their class."""
-    labels, rules = job.dataset.targets_n, job.execution.rules
-    cheap_v = read_cheap_labels(job) if rules.has_refuted_classes else None
-    is_unjudged_n = find_unjudged(labels[job.train_ids], labels[job.val_ids], cheap_v, rules.has_skipped_classes)
-    return is_unjudged_n & rules.has_spared_classes
+    labels = job.dataset.targets_n
+    return find_unjudged(labels[job.train_ids], labels[job.val_ids], read_cheap_labels(job))
 
 
 def weigh_validation(job: Job, labels_k: Tensor, logits_kC: Tensor, logits_vC: Tensor) -> Tensor | None:
@@ -67,7 +65,7 @@ def weigh_validation(job: Job, labels_k: Tensor, logits_kC: Tensor, logits_vC: T
     checked_v = job.dataset.targets_n[job.val_ids]
     signs_kC, signs_vC = logits_kC.softmax(1), logits_vC.softmax(1)
     if (cheap_v >= 0).all():
-        if job.execution.rules.has_random_checks_only and is_balanced_by_cheap_labels(cheap_v, checked_v):
+        if is_balanced_by_cheap_labels(cheap_v, checked_v):
             return None  # such a draw does not change how likely a given cheap label is wrong
         signs_kC, signs_vC = (torch.nn.functional.one_hot(cheap, logits_kC.shape[1]) for cheap in (labels_k, cheap_v))
     return weigh_checked(labels_k, checked_v, signs_kC, signs_vC)
@@ -85,12 +83,12 @@ def list_strays(job: Job, features_mF: Tensor, places_k: Tensor) -> list[int]:
 def list_fold_groups(job: Job, ids: Tensor) -> Tensor:
     """Return the groups of some samples, for the folds of a refit. Without groups, each sample is its own."""
     groups = job.dataset.group_n
-    return groups[ids] if groups is not None and job.execution.rules.has_grouped_folds else ids
+    return groups[ids] if groups is not None else ids
 
 
 def count_fold_draws(job: Job) -> int:
     """Return how often a refit may draw its folds."""
-    return DRAWS if job.execution.rules.has_averaged_folds else 1
+    return DRAWS
 
 
 def judge_by_checked(
@@ -150,8 +148,7 @@ def judge_by_refit(
     is_spared_k = find_spared(job)[cheap]
     judged = cheap[~is_spared_k]
     weights_v = None
-    if job.execution.rules.has_weighted_checks:
-        weights_v = weigh_validation(job, labels[judged], fair_nC[judged], logits_mC[n : n + v])
+    weights_v = weigh_validation(job, labels[judged], fair_nC[judged], logits_mC[n : n + v])
     correction = correct_labels(
         layer_CA,
         features_mF[cheap],
@@ -160,7 +157,7 @@ def judge_by_refit(
         labels[n : n + v],
         cheap_v,
         memorized_nC=(logits_mC[:n] - fair_nC)[cheap],
-        seed=job.seed_of_folds,
+        seed=job.config.seed,
         is_spared_n=is_spared_k,
         groups=(list_fold_groups(job, job.train_ids[cheap]), list_fold_groups(job, job.val_ids)),
         draws=count_fold_draws(job),

@@ -42,7 +42,7 @@ MOST_FEATURES = 512  # more are projected at random
 
 def set_picked_aside(run: CheckedRun) -> CheckedRun:
     """Return the run whose check learns nothing from checked samples that were picked."""
-    return mark_as_picked(run) if run.job.execution.rules.has_random_checks_only and has_picked_checks(run) else run
+    return mark_as_picked(run) if has_picked_checks(run) else run
 
 
 def mark_as_picked(run: CheckedRun) -> CheckedRun:

@@ -41,15 +41,12 @@ def tabulate_cleaned(data: UserData, record: SampleRecord) -> Iterator[list[str]
 
 def choose_columns(data: UserData, record: SampleRecord) -> list[str]:
     """Return the added columns after the corrected label."""
-    rules = data.job.execution.rules
     has_removals = record.removals is not None or bool(data.removers)
     has_verdicts = record.has_check or any(change.label_reason for change in record.changes.values())
     columns = list(ADDED if has_removals else ADDED[:2])
-    if has_verdicts and rules.has_wrong_label_column:
-        columns.append(CALLED_WRONG)
-    if has_verdicts and rules.has_reason_columns:
-        columns.append("label_reason")
-    if has_removals and rules.has_reason_columns:
+    if has_verdicts:
+        columns += [CALLED_WRONG, "label_reason"]
+    if has_removals:
         columns.append("removed_by")
     return columns
 

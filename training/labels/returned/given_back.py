@@ -12,7 +12,6 @@ import pandas as pd
 
 from decentralized.data.checked.checked_parts import list_given_parts, list_groups
 from decentralized.data.checked.checked_rows import LEAVE_OUT
-from decentralized.former_names import forward_names
 from decentralized.training.labels.refit.checked_judgement import can_refit
 from decentralized.training.labels.returned.cleaned_table import tabulate_cleaned
 from decentralized.training.labels.returned.row_verdicts import list_corrected_labels, list_labels
@@ -53,8 +52,7 @@ def write_user_files(record: SampleRecord) -> list[str]:
 def tabulate_sheet(data: UserData, record: SampleRecord) -> list[list[str]]:
     """Return the header, the samples to check next, and the earlier checks with their parts."""
     is_checked_s = np.array([source in data.checked_parts for source in data.sources])
-    has_groups = data.job.config.rules_in_force.has_checked_groups
-    group_s = list_groups(data.job.dataset) if has_groups else np.arange(len(data.sources))
+    group_s = list_groups(data.job.dataset)
     if can_refit(data.job):
         _, confidence_s = list_corrected_labels(record)
         confidence_s[record.places_m[list(record.judgement.strays)]] = 0
@@ -123,6 +121,3 @@ def write_sheet(path: Path, rows: list[list[str]]) -> Path:
         path = first_path.with_stem(f"{first_path.stem}_{number}")
     write_table(path, rows)
     return path
-
-
-forward_names(__name__)

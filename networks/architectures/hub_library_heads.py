@@ -1,5 +1,6 @@
-"""Networks of the Hugging Face hub as formats 5 to 7 built them: with the head that transformers gives them, images
-that are only resized, and a new token around the texts of language models."""
+"""Networks of the Hugging Face hub with the head that transformers gives them, images that are only resized, and a new
+token around the texts of language models. Stored models ask for them by ``library_head`` (networks/model_upgrade.py).
+"""
 
 from __future__ import annotations
 
@@ -26,7 +27,7 @@ from decentralized.utils.errors import UsageError
 from decentralized.utils.hub import ask_hub
 
 
-def list_former_builders(transformers: Any, name: str, config: Any) -> dict[str, Callable[..., nn.Module]]:
+def list_library_builders(transformers: Any, name: str, config: Any) -> dict[str, Callable[..., nn.Module]]:
     """Return the functions that make a network for 'images', 'texts' and 'language'."""
 
     def create(kind: Any, pretrained: bool, **options: Any) -> Any:

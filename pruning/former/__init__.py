@@ -1,1 +1,0 @@
-"""Keep released programs working: former_functions.py and former_results.py have names that the project has dropped."""

@@ -1,0 +1,85 @@
+"""Upgrade the records of an older run in memory. The files stay as they are, since a ledger may have signed them.
+
+After the upgrade, ``format`` is that of the version which began the run. Only the gate asks for it
+(training/storage/same_run.py).
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Any
+
+from decentralized.utils.stored.checked_json import read_json
+from decentralized.utils.stored.formats import FORMAT
+
+Json = dict[str, Any]
+
+
+def read_run_config(path: str | os.PathLike[str]) -> Json:
+    """Return the config.json of a run or an application as this version writes it."""
+    return upgrade_record(read_json(path))
+
+
+def upgrade_record(stored: Json) -> Json:
+    """Return a config.json as this version writes it. Settings alone, and damaged records, are left to their reader."""
+    config, execution = stored.get("config"), stored.get("execution", {})
+    if not isinstance(config, dict) or not isinstance(execution, dict) or not stored.keys() & {"identity", "execution"}:
+        return stored
+    run_format = find_format(stored)
+    if not isinstance(run_format, int) or run_format >= FORMAT:
+        return stored
+    record = stored | {"format": run_format, "config": upgrade_settings(config, run_format)}
+    if execution:
+        record["execution"] = {"batch_parts": 1} | {name: one for name, one in execution.items() if name != "rules"}
+    return record
+
+
+def find_format(stored: Json) -> int:
+    """Return the format of the version that began a run. Up to format 18, a newer version could follow older rules."""
+    if stored.get("format") == FORMAT:
+        return FORMAT
+    if "identity" not in stored and "format" not in stored:
+        return 1
+    if "execution" in stored:
+        return stored["execution"].get("rules", 2 if stored.get("format", 2) <= 18 else stored["format"])
+    return stored["config"].get("rules") or stored.get("format", 2)  # an application has no execution
+
+
+def is_older(record: Mapping[str, Any]) -> bool:
+    """Return whether an older version began the run of an upgraded record."""
+    return isinstance(record.get("format"), int) and record["format"] < FORMAT
+
+
+def upgrade_settings(stored: Mapping[str, Any], run_format: int) -> Json:
+    """Return the settings under which this version would make the same run."""
+    settings = {name: value for name, value in stored.items() if name not in ("rules", "tensorboard")}
+    if stored.get("tensorboard"):
+        settings["log"] = list(dict.fromkeys([*stored.get("log", ()), "tensorboard"]))
+    for name in ("model", "model_A", "model_B"):
+        if settings.get(name):
+            settings[name] = upgrade_network_name(settings[name], run_format)
+    return settings
+
+
+def upgrade_network_name(name: str, stored_format: int) -> str:
+    """Return today's name of the network that had this name in a format."""
+    return "resnet9_pooled" if name == "resnet9_smooth" and stored_format <= 6 else name
+
+
+def upgrade_comparison(path: Path, stored: Json) -> Json:
+    """Return a comparison with what format 1 did not record: the folders of its ``runs`` and, over several seeds,
+    ``algorithm`` and ``ratio``."""
+    if "runs" in stored:
+        return stored
+    prefixes = [""]
+    if "seeds" in stored:
+        of_seeds = sorted(path.parent.glob("seed-*/comparison.json"), key=lambda one: (len(str(one)), one))
+        prefixes = [f"{one.parent.name}/" for one in of_seeds]
+        if of_seeds:
+            stored = read_json(of_seeds[0]) | stored
+    method = stored.get("algorithm")
+    pruned = "stage2_noprune" if method == "noprune" else f"stage2_{method}_{stored.get('ratio', 1):g}"
+    runs = {"stage1": [f"{prefix}stage1" for prefix in prefixes], "stage2": [prefix + pruned for prefix in prefixes]}
+    return {**stored, "runs": runs}
