@@ -52,7 +52,6 @@ from decentralized.utils.files import read_bytes, replaced
 from decentralized.utils.process.notes import NoteKind, get_fact, get_kind
 from decentralized.utils.process.progress import say
 from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.formats import Rules
 from decentralized.utils.stored.provenance import provenance
 from decentralized.utils.stored.run_files import read_json, read_result, write_json
 from decentralized.utils.stored.tensor_files import Unfinished
@@ -184,7 +183,7 @@ def make_versions(team: Team) -> Versions:
     revision = str(provenance()["git_revision"] or "")
     has_changes = revision.endswith("+")
     own = Version(decentralized.__version__, f"{revision[:12]}+" if has_changes else revision[:12])
-    return Versions(own, is_binding=Rules(team.terms.format).has_one_version, tell=say)
+    return Versions(own, is_binding=True, tell=say)
 
 
 def recall_checked_labels(folder: Path) -> dict[str, str]:
@@ -262,10 +261,10 @@ class OwnerRun:
         me = names.index(key.name)
         without = frozenset(state.without)
         derive_secret = partial(derive_mask_secret, team, key)
-        all_owners = LinkedPool(Post(names, me, links, journal), derive_secret, team.terms.format)
+        all_owners = LinkedPool(Post(names, me, links, journal), derive_secret)
         self.job = self._agree(all_owners, config, own)
         self.post = Post(names, me, links, journal, without)
-        self.pool = LinkedPool(self.post, derive_secret, team.terms.format)
+        self.pool = LinkedPool(self.post, derive_secret)
         self.pool.run = all_owners.run
         may_skip = bool(without or team.terms.skip_after)
         if may_skip:
@@ -289,9 +288,8 @@ class OwnerRun:
         if not self.state.data:
             self.state.data = own.digest
             self.state.save(self.run.path)
-        if Rules(self.team.terms.format).has_seals_of_run:
-            compare_run_names(pool)
-            self.links.run = pool.run
+        compare_run_names(pool)
+        self.links.run = pool.run
         return build_team_job(config, [own], pool, self.team.terms.classes)
 
     def say_agreement(self) -> None:

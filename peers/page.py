@@ -12,6 +12,7 @@ from decentralized.peers.agreement.slips import WARNING
 from decentralized.peers.learning.own_results import digest_model
 from decentralized.peers.owner_folder import read_warnings
 from decentralized.peers.pruning.stored_prunings import list_pruning_headlines, list_pruning_parts, summarize_prunings
+from decentralized.peers.upgrade import find_slips
 from decentralized.utils.errors import UsageError, show_text
 from decentralized.utils.stored.checked_json import Count, Estimate, Number, Record, read_json
 from decentralized.utils.stored.folder_reader import RunFolder

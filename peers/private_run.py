@@ -196,7 +196,7 @@ def run_private_owner(
 
         with connect_owner(team, key, folder, state, journal, choices.listen, open_links) as links:
             post = Post(team.names, me, links, journal)
-            linked_pool = LinkedPool(post, partial(derive_mask_secret, team, key), team.terms.format)
+            linked_pool = LinkedPool(post, partial(derive_mask_secret, team, key))
             pool = OwnerPool(linked_pool, epsilon, partial(budget_file.record_sum, expense))
             pool.enter(AGREE, state.attempt)
             greet_owners(pool, team.digest, state.nonce)
@@ -294,7 +294,7 @@ def simulate_private_team(team: Team, paths: Sequence[str], choices: Choices) ->
         for note in own[-1].samples.notes:
             say(f"{name}: {show_text(note, 1000)}")
     seed = derive_seed(config.seed, "simulated noise") % 2**32
-    pool = SimulatedPool(LocalPool(team.names, team.terms.format), get_privacy(team).epsilon, seed)
+    pool = SimulatedPool(LocalPool(team.names), get_privacy(team).epsilon, seed)
     return train_privately(job, own, pool), own
 
 

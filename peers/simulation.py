@@ -56,7 +56,7 @@ class Simulation:
 
 def simulate_team(team: Team, paths: Sequence[str], choices: Choices, folder: Path | None = None) -> Simulation:
     """Agree, train and score. ``paths``: the data of each owner. The previous run is looked for beside ``folder``."""
-    pool = LocalPool(team.names, team.terms.format)
+    pool = LocalPool(team.names)
     configs, own = [], []
     for name, path in zip(team.names, paths, strict=True):
         try:

@@ -475,7 +475,7 @@ def configure_owner(team: Team, code: Sequence[str], **own_flags: Any) -> Config
         if is_own(value):
             allow(named[value])
         flags[name] = named[value] if is_own(value) else str(path)
-    fixed = {"num_workers": len(team.cards), "partition": "natural", "engine": "threads", "rules": team.terms.format}
+    fixed = {"num_workers": len(team.cards), "partition": "natural", "engine": "threads"}
     own = {name: value for name, value in own_flags.items() if value is not None}
     config = make_config(Config, {"batch_parts": 1, **flags, **fixed, **own}, varied=True)
     if team.terms.privacy is not None:

@@ -280,7 +280,7 @@ def encode_own_table(
         inputs_n=inputs_R1F[table.row_n],
         test_inputs_m=inputs_R1F[table.row_m],
         notes=(*arrays.notes, *notes),
-        reading=reading | {"is_described": True, "is_robust": True, **arrays.reading},
+        reading=reading | {"is_robust": True, **arrays.reading},
         description=tuple(tabulate_column(one, join_cells(table.tables, one), None) for one in described),
     )
 

@@ -1,13 +1,14 @@
 """Find out what the team's previous run did with an owner's samples, so that they keep their parts in the next run.
 
 Each run stores a digest of every sample as its model takes it. The next run prepares today's samples for that model and
-looks them up. So files may be renamed, rows sorted, and labels corrected. Runs of format 8 have no digests (legacy.py).
+looks them up. So files may be renamed, rows sorted, and labels corrected.
 
 Legend: n training and validation samples, m test samples, s = n + m, o samples of the old run.
 """
 
 from __future__ import annotations
 
+import contextlib
 import dataclasses
 from collections import defaultdict
 from collections.abc import Sequence
@@ -23,7 +24,7 @@ from decentralized.data.core.digests import digest_samples, mix_digests
 from decentralized.peers.agreement.old_inputs import prepare_inputs, read_old_meaning
 from decentralized.peers.agreement.own_parts import OldParts
 from decentralized.peers.agreement.own_samples import OwnData
-from decentralized.training.core.meaning import Meaning
+from decentralized.peers.owner_state import read_folder_owner
 from decentralized.utils.errors import UsageError
 from decentralized.utils.stored.checked_json import Record, read_json
 from decentralized.utils.stored.formats import FORMAT
@@ -90,7 +91,7 @@ def match_samples(previous: str, owner: str, results: Path, data: OwnData) -> Ol
     targets_s = torch.cat([data.arrays.targets_n, data.arrays.test_targets_m])
     labels_s = digest_labels(data.arrays, targets_s)
     new = {"inputs": digest_samples(inputs_s), "sources": digest_texts(sources), "labels": labels_s}
-    old, is_test_o = read_digests(digest_file) if digest_file else recover_digests(old_folder, meaning, data)
+    old, is_test_o = read_digests(digest_file)
 
     place_o = match_digests(old, new)
     is_found_o = place_o >= 0
@@ -111,12 +112,14 @@ def match_samples(previous: str, owner: str, results: Path, data: OwnData) -> Ol
     return OldParts(str(old_folder.resolve()), learned, tested, notes)
 
 
-def find_old_run(previous: str, owner: str, results: Path) -> tuple[Path, Path | None]:
-    """Return the folder of an owner's previous run, and its file of digests if it has one."""
+def find_old_run(previous: str, owner: str, results: Path) -> tuple[Path, Path]:
+    """Return the folder of an owner's previous run, and its file of digests."""
     for digest_file in sorted(results.glob(f"*/{name_digest_file(previous, owner)}")):
         return digest_file.parent, digest_file
-    if folder := legacy.find_owner_folder(results, previous, owner):
-        return folder, None
+    for folder in sorted(results.glob("*")):
+        with contextlib.suppress(UsageError):  # of another run
+            if read_folder_owner(folder, previous) == owner:
+                raise UsageError(f"the previous run, {folder}, has stored no digests of its samples")
     raise UsageError(f"the previous run, team-{previous[:8]}-{owner}, is not in {results}")
 
 
@@ -127,16 +130,6 @@ def read_digests(path: Path) -> tuple[dict[str, np.ndarray], np.ndarray]:
         return {name: tensors[name].numpy() for name in DIGESTS}, tensors["is_test"].numpy()
     except (OSError, ValueError, KeyError) as error:
         raise UsageError(f"{path} is damaged") from error
-
-
-def recover_digests(folder: Path, meaning: Meaning, data: OwnData) -> tuple[dict[str, np.ndarray], np.ndarray]:
-    """Return the same for a run that has stored no digests."""
-    old_data, inputs_s, place_o, is_test_o = legacy.recover_samples(folder, meaning, data)
-    arrays = old_data.arrays
-    sources_s = digest_texts([*arrays.sources, *arrays.test_sources])
-    labels_s = digest_labels(arrays, torch.cat([arrays.targets_n, arrays.test_targets_m]))
-    digests = digest_samples(inputs_s[place_o]), sources_s[place_o], labels_s[place_o]
-    return dict(zip(DIGESTS, digests, strict=True)), is_test_o
 
 
 def match_digests(old: dict[str, np.ndarray], new: dict[str, np.ndarray]) -> np.ndarray:

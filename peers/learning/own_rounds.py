@@ -18,7 +18,6 @@ from torch import Tensor
 from decentralized.peers.exchange.peer_fleet import PeerFleet
 from decentralized.peers.exchange.pools import Pool
 from decentralized.peers.exchange.post import TRAIN
-from decentralized.peers.learning import legacy
 from decentralized.peers.learning.team_ridge import load_team_protocol
 from decentralized.peers.links.messages import Place
 from decentralized.training.core.prepared_job import Job
@@ -97,7 +96,7 @@ class Owner(Participants):
     def restore_state(self, state: dict[str, Any]) -> dict[str, Any]:
         """Take back the rounds in which each neighbour was left out."""
         self.fleet.left_out = {int(k): set(rounds) for k, rounds in state["left_out"].items()}
-        return legacy.complete_checkpoint_state(state)
+        return state
 
     def notice_checkpoint(self, run_dir: Path) -> None:
         """Delete the journal before the older of the two checkpoints, unless scoring needs it."""

@@ -45,8 +45,7 @@ def describe_column(column: CodedColumn) -> Column:
 def record_reading(codebook: Codebook) -> dict[str, Any]:
     """Return what a model keeps so that it reads new rows by the codebook."""
     columns = [describe_column(column).record() for column in codebook.columns]
-    reading = {"kind": "table", "columns": columns, "label": codebook.label, "is_described": True, "is_robust": True}
-    return reading
+    return {"kind": "table", "columns": columns, "label": codebook.label, "is_robust": True}
 
 
 def encode_rows(rows: Sequence[Row], codebook: Codebook, tally: Tally) -> np.ndarray:
