@@ -16,6 +16,7 @@ from decentralized.peers.links.owner_keys import Key, make_key, read_card, read_
 from decentralized.peers.owner_folder import OTHER_USERS, keep_warnings
 from decentralized.peers.owner_state import read_folder_owner
 from decentralized.peers.team_file import Team, describe_team, list_files, make_next_team, make_team, read_team
+from decentralized.peers.upgrade import check_team_goes_on, list_simulation_notes
 from decentralized.utils.args import Config
 from decentralized.utils.config.fields import check_run_name
 from decentralized.utils.errors import UsageError, show_text
@@ -149,6 +150,8 @@ def say_new_team(team: Team) -> None:
 
 def check_owner(asked: Namespace) -> None:
     """Read, greet and agree."""
+    if not asked.offline:
+        check_run_goes_on(asked)
     team, choices = open_team(asked)
     if team.terms.privacy is not None:
         check_private_owner(team, choices, asked)
@@ -246,6 +249,7 @@ def find_returning_owner(team: Team, asked: Namespace) -> str:
 
 def train_owner(asked: Namespace) -> None:
     """Train with the others, and print the result."""
+    check_run_goes_on(asked)
     team, choices = open_team(asked)
     if team.terms.privacy is not None:
         train_private_owner(team, choices, asked)
@@ -280,6 +284,7 @@ def find_run_to_score(team: Team, asked: Namespace, needs_scores: bool = True) -
 
 def score_owner(asked: Namespace) -> None:
     """Score the own samples with the others, and print the lowest."""
+    check_run_goes_on(asked)
     team, choices = open_team(asked)
     key, run = find_run_to_score(team, asked)
     from decentralized.peers.owner_pruning import find_pruning_obstacle
@@ -300,6 +305,7 @@ def prune_owner(asked: Namespace) -> None:
     """Prune with the others, and print the team's verdict."""
     from decentralized.peers.pruning.pruning_request import read_pruning
 
+    check_run_goes_on(asked)
     pruning = read_pruning(
         asked.pruning_algorithm,
         asked.train_ratio,
@@ -342,6 +348,8 @@ def simulate_owners(asked: Namespace) -> None:
         paths[team.find_owner(name, "the data of")] = path
     if len(asked.data) != len(team.names) or not all(paths.get(k) for k in range(len(team.names))):
         raise UsageError(f"give the data of each owner once: {' '.join(f'{name}=PATH' for name in team.names)}")
+    for note in list_simulation_notes(team.terms.format):
+        say(note)
     if team.terms.privacy is not None:
         simulate_private_owners(team, [paths[k] for k in sorted(paths)], choices, find_folder(team, "", asked))
         return
@@ -392,6 +400,13 @@ def show_demo(asked: Namespace) -> None:
 def select_main_flags(asked: Namespace) -> dict[str, Any]:
     """Return the flags of main.py that a command line gives."""
     return {field.name: getattr(asked, field.name) for field in dataclasses.fields(Config) if field.name in asked}
+
+
+def check_run_goes_on(asked: Namespace) -> None:
+    """Raise UsageError where the run of an older team cannot go on. That needs neither a key nor data."""
+    team = read_team(asked.team)
+    folders = [find_folder(team, name, asked) for name in team.names]
+    check_team_goes_on(team, next(filter(Path.is_dir, folders), None))
 
 
 def open_team(asked: Namespace) -> tuple[Team, Choices]:

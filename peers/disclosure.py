@@ -146,8 +146,10 @@ def describe_judge_sums(owners: int) -> list[str]:
 def list_open_items(own: OwnSamples, team: Team) -> list[str]:
     """Return what all other owners can read."""
     task = own.arrays.task
-    items = ["how many samples you have, their shape, and your version"]
-    items.append("your version of PyTorch, the defaults of flags, and checksums of your first and final network")
+    items = [
+        "how many samples you have, their shape, and your version",
+        "your version of PyTorch, the defaults of flags, and checksums of your first and final network",
+    ]
     if task.kind == "regression":
         items.append("the unit in which your labels are written, if any")
     if team.terms.classes is None:
@@ -192,8 +194,9 @@ def list_masked_items(config: Config, own: OwnSamples, team: Team) -> list[str]:
     if not load_protocol(config).has_steps:
         items.append("the sums that ridge regression needs")
     if team.terms.has_scores:
-        norms = "the norms of that gradient and"
-        items.append(f"with 'score', your validation loss, its gradient, and {norms} of your scores")
+        items.append(
+            "with 'score', your validation loss, its gradient, and the norms of that gradient and of your scores"
+        )
     return items
 
 

@@ -38,6 +38,7 @@ from decentralized.peers.links.wire import Version
 from decentralized.peers.owner_folder import JOURNAL, MAILBOXES, open_owner_folder
 from decentralized.peers.owner_state import OwnerState
 from decentralized.peers.team_file import NEEDS_ALL_OWNERS, Team, check_gossip, configure_owner, describe_team
+from decentralized.peers.upgrade import check_team_goes_on, mention_older_version
 from decentralized.training.labels.refit.picked_checks import has_picked_checks
 from decentralized.training.measuring.final_result import add_simple_models, write_model
 from decentralized.training.measuring.observers import check_logs
@@ -83,10 +84,11 @@ def read_owner(
         raise UsageError("give your own data with --dataset_path: a folder of images, a table, or texts.")
     config = configure_owner(team, choices.code, dataset_path=choices.dataset_path, **choices.flags)
     check_logs(config)
+    read_samples = partial(read_own_samples, config, team.terms.classes, team_format=team.terms.format)
     previous = team.terms.previous
     if previous is None or folder is None or owner not in previous.owners:
-        return config, read_own_samples(config, team.terms.classes)
-    own = read_own_samples(config, team.terms.classes, partial(find_old_parts, previous.digest, owner, folder))
+        return config, read_samples()
+    own = read_samples(partial(find_old_parts, previous.digest, owner, folder))
     return config, note_dropped_corrections(own)
 
 
@@ -109,6 +111,7 @@ def join_team(
     team: Team, key: Key, folder: Path, choices: Choices, open_links: Callable[..., Any] = NetworkLinks
 ) -> Iterator[OwnerRun]:
     """Yield the run of an owner that has agreed with the others. Afterwards serve those that still need messages."""
+    check_team_goes_on(team, folder)
     me = team.names.index(key.name)
     with open_owner_folder(folder, team.digest, key.name) as state:
         journal = Journal(folder / JOURNAL)
@@ -120,7 +123,7 @@ def join_team(
         if not is_new and not choices.flags.get("checked_labels"):
             choices = dataclasses.replace(choices, flags=choices.flags | recall_checked_labels(folder))
         config, own = read_owner(team, choices, key.name, folder)
-        check_same_data(state, own, choices, folder)
+        check_same_data(state, own, choices, folder, team.terms.format)
         state.dataset_path = str(Path(str(choices.dataset_path)).expanduser().resolve())
         state.leave_out(find_absent(team, me, choices.without, folder), journal.position)
         without = frozenset(state.without)
@@ -151,7 +154,7 @@ def connect_owner(
     links = open_links(
         team.cards, key, team.digest, folder / MAILBOXES, journal.position, listen=listen,
         skip_after=team.terms.skip_after, without=frozenset(state.without), largest=LARGEST_RELAYED, tell=say,
-        versions=make_versions(team),
+        versions=make_versions(),
     )  # fmt: skip
     is_served = False
     try:
@@ -178,12 +181,12 @@ def derive_mask_secret(team: Team, key: Key, other: int, run_name: str) -> bytes
     return key.derive_secret(team.cards[other], f"masks {run_name}".encode())
 
 
-def make_versions(team: Team) -> Versions:
+def make_versions() -> Versions:
     """Return what compares the code that this owner runs now with that of the others."""
     revision = str(provenance()["git_revision"] or "")
     has_changes = revision.endswith("+")
     own = Version(decentralized.__version__, f"{revision[:12]}+" if has_changes else revision[:12])
-    return Versions(own, is_binding=True, tell=say)
+    return Versions(own, tell=say)
 
 
 def recall_checked_labels(folder: Path) -> dict[str, str]:
@@ -209,7 +212,7 @@ def keep_choices(own: OwnSamples, folder: Path) -> None:
             draft.write_bytes(content)
 
 
-def check_same_data(state: OwnerState, own: OwnSamples, choices: Choices, folder: Path) -> None:
+def check_same_data(state: OwnerState, own: OwnSamples, choices: Choices, folder: Path, team_format: int) -> None:
     """Raise UsageError where the data are not those that the others know of."""
     if state.data not in ("", own.digest):
         has_agreed = RunFolder(folder).agreed_path.is_file()
@@ -226,6 +229,7 @@ def check_same_data(state: OwnerState, own: OwnSamples, choices: Choices, folder
         raise UsageError(
             f"the data in {choices.dataset_path} have changed since the owners {'agreed' if has_agreed else 'met'}: "
             f"restore them{'' if has_agreed else ' until this command has ended'}, or start anew with a new team file."
+            f"{mention_older_version(team_format)}"
         )
 
 
@@ -261,10 +265,10 @@ class OwnerRun:
         me = names.index(key.name)
         without = frozenset(state.without)
         derive_secret = partial(derive_mask_secret, team, key)
-        all_owners = LinkedPool(Post(names, me, links, journal), derive_secret)
+        all_owners = LinkedPool(Post(names, me, links, journal), derive_secret, team.terms.format)
         self.job = self._agree(all_owners, config, own)
         self.post = Post(names, me, links, journal, without)
-        self.pool = LinkedPool(self.post, derive_secret)
+        self.pool = LinkedPool(self.post, derive_secret, team.terms.format)
         self.pool.run = all_owners.run
         may_skip = bool(without or team.terms.skip_after)
         if may_skip:

@@ -35,7 +35,8 @@ class OwnerState:
     once all have greeted, the digest of the own ``data``; the owners that the run goes on ``without``, the position
     ``since`` which it does, and those ``before`` it; the bytes of earlier commands; and without whom it has
     scored, once it has. ``is_cleaned``: its journal is deleted. ``prunings``: the name of each request to prune that
-    has ended, or '' where it was refused. ``sent_sums``: of each judge."""
+    has ended, or '' where it was refused. ``sent_sums``: of each judge. ``format``: of the version that began the run,
+    which can still finish what this one refuses."""
 
     team: str
     owner: str
@@ -52,6 +53,7 @@ class OwnerState:
     is_cleaned: bool = False
     prunings: Annotated[list[str], Key(default=[])] = dataclasses.field(default_factory=list)
     sent_sums: Annotated[list[SentSums], Key(default=[])] = dataclasses.field(default_factory=list)
+    format: Count = FORMAT
 
     def is_pruning(self, journal: Journal) -> bool:
         """Return whether a pruning has begun, and can still be finished."""
@@ -59,7 +61,7 @@ class OwnerState:
 
     def save(self, folder: Path) -> None:
         """Write the file, so that it survives a power failure: the others may already know the nonce."""
-        write_json(folder / FILE, {"format": FORMAT, **dataclasses.asdict(self)})
+        write_json(folder / FILE, dataclasses.asdict(self))
         flush_folder(folder)
 
     def begin_attempt(self) -> None:

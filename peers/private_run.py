@@ -21,6 +21,7 @@ from typing import Any
 import numpy as np
 from torch import Tensor
 
+from decentralized.networks.model_files import read_model_file
 from decentralized.peers.exchange.greeting import compare_run_names, greet_owners
 from decentralized.peers.exchange.journal import Journal
 from decentralized.peers.exchange.pools import LinkedPool, LocalPool
@@ -47,6 +48,7 @@ from decentralized.peers.private.private_pool import OwnerPool, Persons, Private
 from decentralized.peers.private.private_samples import PrivateSamples, SampleForm, describe_form, read_private_samples
 from decentralized.peers.private.public_job import apply_scaling, build_public_job, make_row, write_public_model
 from decentralized.peers.team_file import Team, configure_owner, describe_team, get_privacy
+from decentralized.peers.upgrade import mention_older_version
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.measuring.final_result import add_simple_models
 from decentralized.utils.args import Config
@@ -187,7 +189,7 @@ def run_private_owner(
         path = choices.dataset_path or state.dataset_path or None
         samples = read_samples(team, config, form, path, derive_coin_secret(key, state.nonce))
         has_begun = is_charged or journal.has_contribution(Place(TRAIN, 0, 0))
-        note_data(state, samples, str(path), has_begun)
+        note_data(state, samples, str(path), has_begun, team.terms.format)
         job = build_public_job(config, form, team.terms.classes or ())
         own = compute_own_features(job, samples) if is_trained else None
         say("\n".join(describe_samples(own.samples if own else samples, path)))
@@ -196,7 +198,7 @@ def run_private_owner(
 
         with connect_owner(team, key, folder, state, journal, choices.listen, open_links) as links:
             post = Post(team.names, me, links, journal)
-            linked_pool = LinkedPool(post, partial(derive_mask_secret, team, key))
+            linked_pool = LinkedPool(post, partial(derive_mask_secret, team, key), team.terms.format)
             pool = OwnerPool(linked_pool, epsilon, partial(budget_file.record_sum, expense))
             pool.enter(AGREE, state.attempt)
             greet_owners(pool, team.digest, state.nonce)
@@ -207,19 +209,30 @@ def run_private_owner(
             if own is None:
                 return None
             outcome = train_privately(job, [own], pool)
-            write_model(team, outcome, RunFolder(folder))  # before the wait for the others, which may be long
+            if not has_private_model(RunFolder(folder)):  # a file that may have been handed on keeps its digest
+                write_model(team, outcome, RunFolder(folder))  # before the wait for the others, which may be long
         finish_owner(team, state, own, outcome, post, RunFolder(folder))
         return outcome
 
 
-def note_data(state: OwnerState, samples: PrivateSamples, path: str, has_begun: bool) -> None:
+def note_data(state: OwnerState, samples: PrivateSamples, path: str, has_begun: bool, team_format: int) -> None:
     """Remember the owner's data. Raise UsageError where they have changed since the run's first sum."""
     if has_begun and state.data != samples.digest:
         raise UsageError(
             f"the data in {path} have changed since this run began: restore them, or start anew with a new team file."
+            f"{mention_older_version(team_format)}"
         )
     state.data = samples.digest
     state.dataset_path = str(Path(path).expanduser().resolve())
+
+
+def has_private_model(run: RunFolder) -> bool:
+    """Return whether the model file is whole, and has the record of its privacy."""
+    try:
+        _, metadata = read_model_file(run.stage1.model_path)
+    except UsageError:
+        return False
+    return "privacy" in metadata
 
 
 def write_model(team: Team, outcome: Outcome, run: RunFolder) -> None:

@@ -1,10 +1,100 @@
-"""Read what older versions of a team have stored."""
+"""Open and continue the teams of older versions. No other code asks for the format of a team.
+
+A team file is never rewritten, because its digest names the run. Every team opens. Whether it goes on depends on its
+journal: the owners cannot replay it alone, so they go on only where this version makes the same exchanges.
+
+    private, any format     goes on; a new run would spend budget again
+    format 18               goes on
+    format 17               goes on, unless it has --amp
+    formats 8 to 16         refused
+"""
 
 from __future__ import annotations
 
+from collections.abc import Mapping
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+from decentralized.utils.errors import UsageError
+from decentralized.utils.process.shell_words import quote_word
+from decentralized.utils.stored.folder_reader import RunFolder
+from decentralized.utils.stored.formats import FORMAT
+
+if TYPE_CHECKING:
+    from decentralized.peers.team_file import Team
+
+FIRST_CONTINUED = 17
+FIRST_ALIKE = 18  # from this format on, --amp and prunings are as in this version
+LAST_WITH_RULES = 18  # up to this format, the reading of tables and texts named the format
 WARNING = "warning: "
 
 
+def check_team_goes_on(team: Team, folder: Path | None = None) -> None:
+    """Raise UsageError where this version cannot follow a team's journal. ``folder``: of the owner's run, if known."""
+    terms = team.terms
+    if terms.privacy is not None:
+        return
+    if terms.format < FIRST_CONTINUED:
+        reason = "this version exchanges other messages"
+    elif terms.format < FIRST_ALIKE and terms.config.get("amp"):
+        reason = "this version rounds differently under --amp"
+    else:
+        return
+    model_path = "MODEL.safetensors"
+    if folder is not None and RunFolder(folder).stage1.model_path.is_file():
+        model_path = quote_word(RunFolder(folder).stage1.model_path)
+    raise UsageError(
+        f"{team.path} is of format {terms.format}, and {reason}, so its run cannot go on. Its reports, models and "
+        f"prunings still open. Make a new team file with 'python -m decentralized peers next {quote_word(team.path)}'; "
+        f"to start from a finished model, add --weights {model_path}."
+    )
+
+
+def is_older_team(team_format: int) -> bool:
+    """Return whether an older version has made the team file."""
+    return team_format < FORMAT
+
+
+def mention_older_version(team_format: int) -> str:
+    """Return a further sentence for the error that an owner's data or network are not those of its run."""
+    if not is_older_team(team_format):
+        return ""
+    return (
+        f" If you have changed nothing, this version differs from the one that began the run (format {team_format}): "
+        "let all owners finish it with that one."
+    )
+
+
+def list_simulation_notes(team_format: int) -> list[str]:
+    """Return the warning that a simulation need not repeat what the team's own version has computed."""
+    if team_format >= FIRST_ALIKE:
+        return []
+    return [f"the team file is of format {team_format}: this version trains in its own way, so results may differ"]
+
+
+def list_share_notes(team_format: int) -> list[str]:
+    """Return the note that a share is not filled as the team's own version would have filled it."""
+    if team_format >= FIRST_ALIKE:
+        return []
+    return [f"the team is of format {team_format}, whose version may have kept other samples for this share"]
+
+
+def sums_verdict_guards(team_format: int) -> bool:
+    """Return whether a verdict ends with the sums that can withhold it. In format 17 the owners did not agree to send
+    these, and some may have ended a pruning without them."""
+    return team_format >= FIRST_ALIKE
+
+
+def restore_reading(reading: Mapping[str, Any], team_format: int) -> dict[str, Any]:
+    """Return a reading as the team's version had it. Digests in the owners' journals and states cover these entries."""
+    restored = dict(reading)
+    if team_format <= LAST_WITH_RULES and reading.get("kind") in ("table", "text"):
+        restored["rules"] = team_format
+        if reading["kind"] == "table":
+            restored["is_described"] = True
+    return restored
+
+
 def find_slips(notes: list[str]) -> list[str]:
-    """Return the warnings among the notes of an agreed.json that does not list them under ``slips``."""
+    """Return the warnings among the notes of an agreed.json of format 8, which does not list them under ``slips``."""
     return [note.removeprefix(WARNING) for note in notes if note.startswith(WARNING)]

@@ -72,7 +72,7 @@ def agree_on_columns(parts: Sequence[OwnSamples], pool: Pool) -> list[Arrays]:
     pool.require_equal(labels, "the column to predict", f"rename it, or {NEW_TEAM} --label_column")
     headings_by_column = group_headings(headings)
     kinds = (agree_on_kind(of_owners, pool) for of_owners in headings_by_column)
-    columns = count_jointly((settle_codes(column, tables, pool) for column in kinds), pool)
+    columns = count_jointly((settle_codes(column, tables) for column in kinds), pool)
     common_notes = [note for of_owners in headings_by_column for note in say_lost_column(of_owners, pool)]
 
     features = [column for column in columns if column.kind in FEATURES]
@@ -162,7 +162,7 @@ def agree_on_kind(headings: Mapping[int, Heading], pool: Pool) -> Column:
     return Column(first.name, kind, mark, unit, order, None if absent is None else tuple(absent))
 
 
-def settle_codes(column: Column, tables: Sequence[OwnTable], pool: Pool) -> Counting[Column]:
+def settle_codes(column: Column, tables: Sequence[OwnTable]) -> Counting[Column]:
     """Return a column without the codes that lie among some owner's values, as a weight of 99 does among adults."""
     if column.kind != "number" or not column.absent:
         return column
@@ -274,13 +274,13 @@ def encode_own_table(
     if codes := {word for one in features if one.kind == "number" for word in one.absent or ()} - own_words:
         notes.append(f"other owners' codes are read as missing values here too: {show_text(', '.join(sorted(codes)))}")
     notes += say_leaks(table.tables, described, values, table.rows)
-    reading = {"kind": "table", "columns": [one.record() for one in features], "label": label}
+    reading = {"kind": "table", "columns": [one.record() for one in features], "label": label, "is_robust": True}
     return replace(
         arrays,
         inputs_n=inputs_R1F[table.row_n],
         test_inputs_m=inputs_R1F[table.row_m],
         notes=(*arrays.notes, *notes),
-        reading=reading | {"is_robust": True, **arrays.reading},
+        reading=reading,
         description=tuple(tabulate_column(one, join_cells(table.tables, one), None) for one in described),
     )
 

@@ -29,6 +29,7 @@ from decentralized.peers.agreement.common_columns import NEW_TEAM, agree_on_colu
 from decentralized.peers.agreement.own_samples import OwnSamples
 from decentralized.peers.agreement.slips import check_truth_words, compare_medians, compare_words, make_slip
 from decentralized.peers.exchange.pools import Disagreement, Pool
+from decentralized.peers.upgrade import restore_reading
 from decentralized.training.core.image_size import resize_arrays
 from decentralized.utils.digest import digest_json
 from decentralized.utils.errors import show_text
@@ -68,7 +69,7 @@ class Agreement:
 
 def agree_on_samples(own: Sequence[OwnSamples], pool: Pool, classes: Sequence[str] | None = None) -> Agreement:
     """Return the samples as all owners have them. ``classes``: as the team file lists them. Raise Disagreement."""
-    outlines = pool.share([outline_samples(part, has_names=classes is None) for part in own])
+    outlines = pool.share([outline_samples(part, classes is None, pool.team_format) for part in own])
     for k, one in outlines.items():
         if len(one.shape) != own[0].arrays.inputs_n.dim() - 1 or max(one.train, *one.shape) > MOST_SAMPLES:
             raise Disagreement(f"{pool.names[k]} has samples of another form, or over {MOST_SAMPLES:,}: use fewer.")
@@ -119,10 +120,10 @@ def check_classes(names: Sequence[str], task: Task, outlines: Mapping[int, Outli
     return [*map(make_slip, say_alike(names)), *compare_words("the label", words, pool)]
 
 
-def outline_samples(own: OwnSamples, has_names: bool) -> Outline:
+def outline_samples(own: OwnSamples, has_names: bool, team_format: int) -> Outline:
     """Return what an owner tells the others of its samples."""
     data = own.arrays
-    reading = digest_json(dict(data.reading))[:8]
+    reading = digest_json(restore_reading(data.reading, team_format))[:8]
     if data.pictures:
         depth = "pixels from {:g} to {:g}".format(*data.reading["levels"]) if data.reading.get("levels") else "8 bits"
         reading = f"{depth}, {data.reading.get('fit')}"

@@ -25,7 +25,6 @@ MOST_COUNTS = LARGEST_RELAYED // COUNTS.width - 1  # of a message, beside its ch
 
 def count_jointly(countings: Iterable[Counting[T]], pool: Pool) -> list[T]:
     """Carry out the countings, and return their results in order."""
-    at_once = MOST_AT_ONCE
     results: dict[int, T] = {}
     waiting: dict[int, tuple[Counting[T], Sequence[Any]]] = {}
 
@@ -47,7 +46,7 @@ def count_jointly(countings: Iterable[Counting[T]], pool: Pool) -> list[T]:
 
     for number, counting in enumerate(countings):
         advance(number, counting, None)
-        while len(waiting) >= at_once:
+        while len(waiting) >= MOST_AT_ONCE:
             exchange()
     while waiting:
         exchange()

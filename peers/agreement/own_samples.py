@@ -33,6 +33,7 @@ from decentralized.data.readers.feature_table import choose_columns, describe_ta
 from decentralized.data.tables.table_files import Table, plain_name
 from decentralized.peers.agreement.own_corrections import correct_own_labels
 from decentralized.peers.agreement.own_parts import OldParts, divide_samples, draw_validation_set
+from decentralized.peers.upgrade import restore_reading
 from decentralized.training.core.data_split import load_data
 from decentralized.training.core.image_size import choose_image_size, may_choose_size
 from decentralized.utils.args import Config
@@ -41,6 +42,7 @@ from decentralized.utils.digest import digest_json, digest_tensors
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.notes import NoteKind, get_kind
 from decentralized.utils.random import derive_seed
+from decentralized.utils.stored.formats import FORMAT
 
 KINDS = {"imagefolder": "images", "table": "a table", "text": "texts"}
 
@@ -111,12 +113,13 @@ def read_own_samples(
     classes: Sequence[str] | None = None,
     find_old_parts: Callable[[OwnData], OldParts | None] | None = None,
     column_kinds: Mapping[str, str] | None = None,
+    team_format: int = FORMAT,
 ) -> OwnSamples:
     """Return the samples at ``--dataset_path``. Raise UsageError of data that owners cannot agree on.
 
     ``classes``: all that the team allows. ``column_kinds``: what replaces the guesses of some columns."""
     try:
-        data = read_own_data(config, column_kinds)
+        data = read_own_data(config, column_kinds, team_format)
         check_listed_classes(data.arrays, classes)
         own = hold_out_samples(data, find_old_parts(data) if find_old_parts else None)
     except TooFewSamples as error:
@@ -127,7 +130,7 @@ def read_own_samples(
     return correct_samples(own, classes) if config.corrections else own
 
 
-def read_own_data(config: Config, column_kinds: Mapping[str, str] | None = None) -> OwnData:
+def read_own_data(config: Config, column_kinds: Mapping[str, str] | None, team_format: int) -> OwnData:
     """Return the data at ``--dataset_path``."""
     if config.dataset_name not in KINDS:
         raise UsageError(
@@ -142,7 +145,7 @@ def read_own_data(config: Config, column_kinds: Mapping[str, str] | None = None)
     else:
         load = partial(load_data, may_have_one_class=True, may_stay_small=False)  # owners need one common size
         arrays = dataset = load(choose_image_size(config, load))
-        digest = digest_json([dataset.fingerprint, dict(dataset.reading)])
+        digest = digest_json([dataset.fingerprint, restore_reading(dataset.reading, team_format)])
     notes = tuple(note for note in arrays.notes if get_kind(note) != NoteKind.ONE_CLASS)
     return OwnData(config, replace(arrays, notes=notes), digest, table)
 

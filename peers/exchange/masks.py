@@ -73,5 +73,4 @@ class FixedPoint:
 
 COUNTS = FixedPoint(width=8, fraction=0)
 TENSORS = FixedPoint(width=8, fraction=32)
-STATISTICS = FixedPoint(width=32, fraction=96)  # of format 8
-FINE_STATISTICS = FixedPoint(width=80, fraction=320)  # holds the square of every float32
+STATISTICS = FixedPoint(width=80, fraction=320)  # holds the square of every float32

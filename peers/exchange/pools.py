@@ -19,11 +19,12 @@ from typing import Any, TypeVar
 import numpy as np
 
 from decentralized.peers.exchange.journal import NEW_RUN
-from decentralized.peers.exchange.masks import COUNTS, FINE_STATISTICS, FixedPoint
+from decentralized.peers.exchange.masks import COUNTS, STATISTICS, FixedPoint
 from decentralized.peers.exchange.post import Post
 from decentralized.utils.errors import UsageError, show_text
 from decentralized.utils.files import parse_json
 from decentralized.utils.stored.checked_json import Record
+from decentralized.utils.stored.formats import FORMAT
 
 R = TypeVar("R")
 LARGEST_RECORD = 1 << 23  # bytes
@@ -40,17 +41,13 @@ class TeamRefusal(UsageError):
 
 class Pool(ABC):
     """Bring together what the owners have. ``names``: of all; ``present``: those that take part; ``run``: names
-    the run, and so its masks, once the owners have greeted each other; ``rules``: of the team file's format."""
+    the run, and so its masks, once the owners have greeted each other; ``team_format``: of the team file."""
 
     names: tuple[str, ...]
     here: tuple[int, ...]
     present: tuple[int, ...]
     run = ""
-
-    @property
-    def statistics(self) -> FixedPoint:
-        """Return the words for sums whose size is not known in advance."""
-        return FINE_STATISTICS
+    team_format = FORMAT
 
     @abstractmethod
     def enter(self, phase: int, step: int = 0) -> None:
@@ -105,7 +102,7 @@ class LocalPool(Pool):
 
     def add(self, parts: Sequence[np.ndarray], form: FixedPoint | None = None) -> np.ndarray:
         """Add the vectors, rounded as for masks."""
-        form = form or self.statistics
+        form = form or STATISTICS
         return form.decode(np.sum([form.encode(part, len(self.names)) for part in parts], axis=0))
 
     def add_for_each(self, parts: Sequence[np.ndarray], form: FixedPoint) -> np.ndarray:
@@ -117,8 +114,9 @@ class LinkedPool(Pool):
     """Pool what one owner has with the others, over its post. ``derive_secret(k, run)``: what it has in common with
     owner k alone."""
 
-    def __init__(self, post: Post, derive_secret: Callable[[int, str], bytes]):
+    def __init__(self, post: Post, derive_secret: Callable[[int, str], bytes], team_format: int = FORMAT):
         self.post = post
+        self.team_format = team_format
         self.derive_secret = derive_secret
         self.names = post.names
         self.here = (post.me,)
@@ -183,7 +181,7 @@ class LinkedPool(Pool):
 
     def add(self, parts: Sequence[np.ndarray], form: FixedPoint | None = None) -> np.ndarray:
         """Send the own vector to all, under one mask."""
-        return self.add_drawn(lambda: parts[0], len(parts[0]), form or self.statistics)
+        return self.add_drawn(lambda: parts[0], len(parts[0]), form or STATISTICS)
 
     def add_drawn(
         self,
@@ -251,8 +249,7 @@ class LinkedPool(Pool):
 
         def encode_values() -> bytes:
             rows = [form.encode(values_X, len(self.names)) for values_X in compute_values()]
-            rows = [form.append_check_word(words_X) for words_X in rows]
-            return b"".join(map(form.pack, rows))
+            return b"".join(form.pack(form.append_check_word(words_X)) for words_X in rows)
 
         data = self.post.journal.fix_contribution(self.post.place, encode_values)
         R, X = shape

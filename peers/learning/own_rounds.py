@@ -25,6 +25,8 @@ from decentralized.training.participants import Participants
 from decentralized.training.protocols import Protocol, Round, load_protocol
 from decentralized.training.run_start import announce_mirroring
 from decentralized.training.storage import checkpoint
+from decentralized.training.storage.same_run import CannotGoOn, check_same_run
+from decentralized.utils.errors import UsageError
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.workers.worker_vision import Fleet
 
@@ -54,6 +56,17 @@ class Owner(Participants):
     def load_protocol(self, job: Job) -> Protocol:
         """Return the algorithm as a team carries it out."""
         return load_team_protocol(job, self.pool)
+
+    def check_stored_run(self, run_dir: Path, job: Job) -> None:
+        """Compare the data and the settings. An owner cannot replay alone: peers/upgrade.py decides instead."""
+        try:
+            check_same_run(run_dir, job)
+        except CannotGoOn as error:  # whose advice is for runs without a team
+            raise UsageError(
+                f"the samples or the weights of {run_dir} have changed, or this version reads them differently. Its "
+                "results still open. Let all owners finish the run with the version that began it, or make a new team "
+                "file with 'next'."
+            ) from error
 
     def make_fleet(self, job: Job) -> Fleet:
         """Return the fleet that has this owner's row."""

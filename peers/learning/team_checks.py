@@ -21,6 +21,7 @@ from decentralized.data.core.batches import Samples
 from decentralized.networks.frozen_parts import list_shared_tensors
 from decentralized.peers.agreement.own_samples import KINDS
 from decentralized.peers.exchange.pools import Disagreement, Pool
+from decentralized.peers.upgrade import is_older_team, mention_older_version, restore_reading
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.core.run_identity import list_changed_settings
 from decentralized.utils.args import Config
@@ -84,11 +85,10 @@ def compare_settings(config: Config, pool: Pool) -> None:
     settings = pool.share([own_settings] * len(pool.here))
     runs = {k: record.run[:8] for k, record in settings.items()}  # with other names masks would not cancel
     pool.require_equal(runs, "the run, since one has begun in a new folder", "let all repeat their command")
-    pool.require_equal({k: record.version for k, record in settings.items()}, "the version", SAME_VERSION)
+    if not is_older_team(pool.team_format):  # whose messages may be from before an upgrade; links compare versions too
+        pool.require_equal({k: record.version for k, record in settings.items()}, "the version", SAME_VERSION)
     pool.require_equal({k: record.kind for k, record in settings.items()}, "the kind of data", "check --dataset_path")
 
-    own_defaults = {}
-    defaults = {k: Defaults({}) for k in settings}
     own_defaults = list_shared_flags(Config().changing_results())
     defaults = pool.share([Defaults(own_defaults)] * len(pool.here))
     values = {k: defaults[k].flags | settings[k].flags for k in settings}
@@ -116,10 +116,10 @@ def check_flags_are_kept(agreed_flags: Mapping[str, str], present_flags: Mapping
 def compare_networks(job: Job, pool: Pool) -> None:
     """Raise Disagreement unless all owners start from the same network, and UsageError where this owner's network has
     changed since they agreed."""
-    present = describe_network(job)
+    present = describe_network(job, pool.team_format)
     networks = pool.share([present] * len(pool.here))
     tolerance = TOLERANCE_WITH_AMP if job.config.amp else TOLERANCE
-    check_network_is_kept(job, networks[pool.here[0]], present, tolerance)
+    check_network_is_kept(job, networks[pool.here[0]], present, tolerance, pool.team_format)
 
     published = {k: network.published for k, network in networks.items()}
     pool.require_equal(published, "the published weights", "download them again")
@@ -135,7 +135,7 @@ def compare_networks(job: Job, pool: Pool) -> None:
             )
 
 
-def check_network_is_kept(job: Job, agreed: Network, present: Network, tolerance: float) -> None:
+def check_network_is_kept(job: Job, agreed: Network, present: Network, tolerance: float, team_format: int) -> None:
     """Raise UsageError where an owner's network is no longer the one that the owners agreed on."""
     if agreed.published != present.published:
         raise UsageError(
@@ -145,6 +145,7 @@ def check_network_is_kept(job: Job, agreed: Network, present: Network, tolerance
         raise UsageError(
             f"your starting network has changed since the owners agreed (PyTorch {agreed.torch_version} then, "
             f"{present.torch_version} now): restore the packages and files that the run began with."
+            f"{mention_older_version(team_format)}"
         )
 
 
@@ -160,13 +161,13 @@ def find_difference(network: Network, other: Network, tolerance: float) -> str |
 
 
 @torch.no_grad()
-def describe_network(job: Job) -> Network:
+def describe_network(job: Job, team_format: int) -> Network:
     """Return what owners compare of their networks. The settings of a library are not among it: they differ between
     versions that compute the same."""
     data = job.dataset
     row_1D = job.initial_ND[:1]
     tensors = [(entry.name, list(entry.shape), entry.channels_last) for entry in job.engine.layout.entries]
-    meaning = digest_json([data.task.record(), dict(data.reading), tensors])
+    meaning = digest_json([data.task.record(), restore_reading(data.reading, team_format), tensors])
 
     leaves = [leaf.detach() for leaf in job.engine.leaves(row_1D)]
     vocabulary = data.vocabulary if job.frozen is None else 0

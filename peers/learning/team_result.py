@@ -88,8 +88,11 @@ def average_values(job: TeamJob, own_values: list[float], pool: Pool) -> float:
 
 
 def compare_model_files(digest: str, pool: Pool) -> list[str] | None:
-    """Return the owners whose model file has another digest than this owner's; None in a team that does not compare."""
+    """Return the owners whose model file has another digest than this owner's. Return None if this owner has
+    written another file since they compared, as after an upgrade."""
     files = pool.share([ModelFile(digest)])
+    if files[pool.here[0]].digest != digest:
+        return None
     return [pool.names[k] for k, file in files.items() if file.digest != digest and k not in pool.here]
 
 

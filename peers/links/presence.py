@@ -21,12 +21,11 @@ NEW_RUN = "continue with the run's original folder, or let all owners start a ne
 
 
 class Versions:
-    """Compare the code that the other owners run now with this owner's. ``is_binding``: an owner with another version
-    number is refused; otherwise that gives a warning, as another revision does."""
+    """Compare the code that the other owners run now with this owner's. An owner with another version number is
+    refused, and another revision gives a warning."""
 
-    def __init__(self, own: Version, is_binding: bool, tell: Callable[[str], None]) -> None:
+    def __init__(self, own: Version, tell: Callable[[str], None]) -> None:
         self.own = own
-        self.is_binding = is_binding
         self._tell = tell
         self._warnings: set[str] = set()
 
@@ -35,10 +34,8 @@ class Versions:
         own = self.own
         if theirs.number != own.number:
             difference = f"{name} runs version {theirs.number} of the project, and this owner {own.number}"
-            if self.is_binding:
-                return f"{difference}: install the same version, and repeat the command"
-            self._warn(f"{difference}; the run keeps the format that it began with")
-        elif theirs.revision and own.revision and theirs.revision != own.revision:
+            return f"{difference}: install the same version, and repeat the command"
+        if theirs.revision and own.revision and theirs.revision != own.revision:
             self._warn(f"{name} runs revision {theirs.revision} of the project, and this owner {own.revision}")
         return None
 

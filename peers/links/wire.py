@@ -7,7 +7,7 @@
 
 Every call and every answer begins with a head, a line of JSON. The first piece of a message follows in the same frame,
 and each further piece is a frame. A head holds numbers and fixed words, so no text of another owner is ever shown.
-News are JSON too. Versions that send none also ignore them, so they can still finish a run with later ones.
+News are JSON too.
 """
 
 from __future__ import annotations

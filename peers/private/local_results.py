@@ -7,6 +7,7 @@ Legend: n samples of the owner, F features of the frozen network, D floats of a 
 from __future__ import annotations
 
 import dataclasses
+import shutil
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from functools import partial
@@ -93,6 +94,12 @@ class PrivateOwner(Participants):
     def load_protocol(self, job: Job) -> Protocol:
         """Return the stand-in for the rounds."""
         return TrainedElsewhere(self.model_1D)
+
+    def check_stored_run(self, run_dir: Path, job: Job) -> None:
+        """Forget results that were interrupted. They follow from the journal, whichever version began them."""
+        stage = RunFolder(run_dir)
+        shutil.rmtree(stage.checkpoints_path, ignore_errors=True)
+        stage.config_path.unlink()
 
     def make_fleet(self, job: Job) -> Fleet:
         """Return the fleet of this owner's row."""

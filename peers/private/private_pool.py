@@ -70,6 +70,7 @@ class PrivatePool(Pool):
         self.names = pool.names
         self.here = pool.here
         self.present = pool.present
+        self.team_format = pool.team_format
         self.mu = find_mu(epsilon)
         self.share_left = 1.0  # of the square of mu, for the sums over training persons
         self.sums = 0

@@ -60,8 +60,7 @@ class Line(NamedTuple):
 
 
 class Tally:
-    """Count what was left out, cut or read as missing, and keep the first example of each cause. ``rules``: the
-    format of the team, by which these data are read."""
+    """Count what was left out, cut or read as missing, and keep the first example of each cause."""
 
     def __init__(self) -> None:
         self.counts: Counter[str] = Counter()
@@ -389,7 +388,6 @@ class _TableReader:
         separator, and the place of its end."""
         for line in islice(split_lines(data, line_end), HEADER_LINES):
             for separator in SEPARATORS:
-                header = line.content
                 header = take_record(data, line.start, separator, line_end)
                 try:
                     names = split_cells(decode_line(header), separator)

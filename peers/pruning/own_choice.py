@@ -22,6 +22,7 @@ from decentralized.peers.exchange.pools import Pool
 from decentralized.peers.learning.own_results import pool_recognized, prepare_own_check
 from decentralized.peers.pruning.pruning_request import Pruning
 from decentralized.peers.pruning.team_influence import TeamInfluence
+from decentralized.peers.upgrade import list_share_notes
 from decentralized.pruning.rules import triage
 from decentralized.pruning.rules.influential import Demand, Learning, is_large
 from decentralized.pruning.rules.kept_counts import count_kept
@@ -126,6 +127,7 @@ def select_own_samples(
         places_m = triage.place_samples(evidence, embed_own_samples(job, stage1.fleet.rows_RD))
     if share and share < 1:
         notes += describe_triage({rule: [share]})
+        notes += list_share_notes(pool.team_format)
     reasons_m = np.select([evidence.is_harmful_m, ~evidence.is_sound_m], ["harmful", "wrong label"], "beyond the share")
     count = count_kept(job.whole_N.tolist(), share)[pool.post.me] if share else None
     rows = list_removed_rows(places_m, pruning.share, count).tolist()

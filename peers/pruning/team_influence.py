@@ -51,8 +51,6 @@ class TeamInfluence(harm.Team):
         if len(self.layer_CA) != self.task.num_outputs or self.layer.train_features.shape[:-1] != job.train_ids.shape:
             raise TeamRefusal("a pruning needs a network whose last linear layer gives its outputs: change --model.")
 
-    judges = property(lambda self: self.validation)  # its released name
-
     @property
     def largest_message(self) -> int:
         """Return a bound on the bytes of a message."""

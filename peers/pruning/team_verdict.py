@@ -20,6 +20,7 @@ from decentralized.data.tasks.task import Task
 from decentralized.peers.exchange.pools import LinkedPool
 from decentralized.peers.learning.team_job import TeamJob
 from decentralized.peers.pruning.pruning_request import Pruning
+from decentralized.peers.upgrade import sums_verdict_guards
 from decentralized.pruning.stage2.losing_groups import find_losing_classes, list_missed_classes
 from decentralized.training.measuring.final_result import figures_of, measure_lead
 from decentralized.training.measuring.guessing import is_guessing_classes
@@ -138,6 +139,8 @@ def compare_models(
     over_stage1 = compare_with(ALL)
     leads = {method: compare_with(model) for model, method in enumerate(controls, start=PRUNED + 1)}
     verdict = Verdict(team, own, over_stage1, leads.get("random"), notes, leads.get("noprune"), list(controls))
+    if not sums_verdict_guards(pool.team_format):
+        return replace(verdict, has_picked_checks=has_picked_checks)
     [picking_owners] = pool.count([[int(has_picked_checks)]])
     is_guessing = is_team_guessing(job, models[ALL], pool)
     return replace(verdict, has_picked_checks=bool(picking_owners), is_guessing=is_guessing)

@@ -17,7 +17,7 @@ import numpy as np
 from decentralized.utils.random import numpy_rng
 from decentralized.utils.wording import count_noun
 
-# A change of these three would give stored runs other folds, so it needs a rule of the format.
+# A change of these three would give stored runs other folds, so their prunings could not go on.
 FEWEST_FOLDS = 5
 MOST_FOLDS = 10
 FEWEST_HIDDEN = 5  # samples that remain in a fold when any owner subtracts its own

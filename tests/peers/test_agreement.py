@@ -201,7 +201,7 @@ def test_joint_sums_give_the_columns_and_notes_of_single_ones(tmp_path, monkeypa
     monkeypatch.setattr(joint_counts, "MOST_COUNTS", most_counts)
     monkeypatch.setattr(joint_counts, "MOST_AT_ONCE", 4)
     new = agree(tmp_path / "new", tables).dataset
-    monkeypatch.setattr("decentralized.peers.team_file.FORMAT", 16)
+    monkeypatch.setattr(joint_counts, "MOST_AT_ONCE", 1)
     old = agree(tmp_path / "old", tables).dataset
     assert new.reading["columns"] == old.reading["columns"] and torch.equal(new.inputs_n.isnan(), old.inputs_n.isnan())
     assert new.notes == old.notes and any("check its unit" in note for note in new.notes)

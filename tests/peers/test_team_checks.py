@@ -7,7 +7,7 @@ import pytest
 import torch
 
 from decentralized.peers.exchange.journal import Journal
-from decentralized.peers.exchange.masks import COUNTS, FINE_STATISTICS, TENSORS
+from decentralized.peers.exchange.masks import COUNTS, STATISTICS, TENSORS
 from decentralized.peers.exchange.pools import Disagreement, LocalPool
 from decentralized.peers.exchange.post import AGREE, TRAIN
 from decentralized.peers.learning import team_checks
@@ -142,7 +142,7 @@ def test_owners_claim_one_file_only_after_comparing_it(tmp_path, monkeypatch, he
     assert "(not the same file at bonn: " in "\n".join(describe_result(team.runs[1])[0])
 
 
-@pytest.mark.parametrize("form", [COUNTS, TENSORS, FINE_STATISTICS])
+@pytest.mark.parametrize("form", [COUNTS, TENSORS, STATISTICS])
 def test_the_check_word_fits_a_sum_and_no_damaged_one(form):
     vectors = [form.append_check_word(form.encode(np.array([k, -7.0 * k, 1e8]), 3)) for k in range(3)]
     mask = form.draw_mask(b"secret", "place", 4)
@@ -190,7 +190,7 @@ def test_statistics_hold_the_square_of_every_float32():
 @pytest.mark.slow
 def test_scores_survive_where_the_model_is_sure(tmp_path, monkeypatch):
     choose_scale = ridge.choose_scale
-    monkeypatch.setattr(ridge, "choose_scale", lambda solution, rules=9: choose_scale(solution, 9))  # a surer model
+    monkeypatch.setattr(ridge, "choose_scale", lambda solution: 2 * choose_scale(solution))  # a surer model
     folders = [write_images(tmp_path / f"images{k}", ["a", "b"], count=60, seed=k) for k in range(3)]
     team = SmallTeam(tmp_path, folders, "--protocol ridge --model cnn")
     scores_n = team.simulate().scores_n

@@ -2,7 +2,6 @@
 
 import contextlib
 import dataclasses
-import json
 import tempfile
 import warnings
 from pathlib import Path
@@ -14,7 +13,6 @@ import torch
 
 from decentralized.peers.exchange.post import TRAIN
 from decentralized.peers.page import describe_result
-from decentralized.peers.team_file import read_team
 from tests.gpu import stand_in
 from tests.own_process import in_own_process
 from tests.peers import teams
@@ -93,22 +91,3 @@ def test_an_owner_changes_its_device_in_the_training_and_again_for_the_scores():
             devices.update(bonn="cuda", graz="cpu")
             team.finish("score")
         check_one_model_and_right_scores(team)
-
-
-@in_own_process
-def test_in_format_8_another_device_is_refused_before_anything_is_sent():
-    devices = {}
-    with use_devices(devices) as folder:
-        team = SmallTeam(folder, [make_patients(k) for k in range(2)], "--model mlp --epochs 1")
-        team.team.path.write_text(json.dumps(json.loads(team.team.path.read_text()) | {"format": 8}))
-        team.team = read_team(team.team.path)
-        exchanges = []
-        with stand_in.stand_in():
-            team.finish("train")
-            devices["graz"] = "cuda"
-            [error] = team.run("score", owners=[1], watch=lambda *seen: exchanges.append(seen))
-            devices.clear()
-            team.finish("score")
-        assert "use the --device" in str(error)
-        assert not exchanges
-        assert "compare this digest with the other owners" in "\n".join(describe_result(team.runs[0])[0])

@@ -8,8 +8,8 @@ from decentralized.utils.errors import UsageError
 from tests.peers.links.conftest import PATIENCE, at
 
 
-def start_with_version(team, k, number, revision="", is_binding=True, step=0):
-    return team.start(k, step, versions=Versions(Version(number, revision), is_binding, team.lines[k].append))
+def start_with_version(team, k, number, revision="", step=0):
+    return team.start(k, step, versions=Versions(Version(number, revision), team.lines[k].append))
 
 
 def test_a_message_opens_only_in_its_own_run(make_team):
@@ -49,15 +49,6 @@ def test_another_revision_warns_once_also_through_a_listener(make_team):
     team.await_line(1, warning)
     team.run_step(1)
     assert [lines.count(warning) for lines in team.lines] == [1, 1, 0]
-
-
-def test_an_older_team_goes_on_with_another_version_or_none(make_team):
-    team = make_team("LCC")
-    start_with_version(team, 0, "1.0", is_binding=False)
-    start_with_version(team, 1, "1.1", is_binding=False)
-    team.start(2)
-    assert team.run_step(0) == [[1, 2], [0, 2], [0, 1]]
-    team.await_line(0, "warning: graz runs version 1.1")
 
 
 @pytest.mark.parametrize("piece", [b"", b"[]", b'{"versions":[[0,"\\u001b[2J",""]],"transfers":[]}'])

@@ -16,6 +16,7 @@ from decentralized.peers.private import private_pool
 from decentralized.peers.private.accounting import find_epsilon
 from decentralized.peers.private.noisy_rounds import Schedule, Shard, train_layer
 from decentralized.peers.private.private_pool import OwnerPool, Persons, SimulatedPool
+from decentralized.utils.stored.formats import FORMAT
 
 PROMISED = 3
 OWNERS = 4
@@ -93,7 +94,7 @@ class OwnWords:
     names = tuple("abcd")
     here = (0,)
     present = tuple(range(OWNERS))
-    rules = 9
+    team_format = FORMAT
 
     def enter(self, phase, step=0):
         pass

@@ -90,7 +90,6 @@ def test_training_starts_only_from_published_or_seeded_weights(folder, capsys, f
         (lambda record: record["config"].update(lr=0.1), "cannot have --lr"),
         (lambda record: record["privacy"].update(epsilon=1e9), "choose from"),
         (lambda record: record["privacy"].update(codebook=None), "with a codebook"),
-        (lambda record: record.update(format=8), "cannot have --epsilon"),
         (lambda record: record.update(privcy=record.pop("privacy")), "write 'privacy'"),
     ],
 )

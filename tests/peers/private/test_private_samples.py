@@ -34,7 +34,6 @@ CITY = CodedColumn("city", "category", values=["Köln", "NA", "1"])
 ROWS = Codebook([DOSE, CITY], "label", CLASSES)
 PERSONS = replace(ROWS, group="patient")
 TABLE = Config(dataset_name="table")
-OLD_TABLE = replace(TABLE, rules=9)
 TEXT = Config(dataset_name="text", context=12)
 IMAGES = Config(dataset_name="imagefolder", image_size=4)
 NAMES = ["patient", "dose", "city", "text", "label"]
@@ -150,7 +149,7 @@ def test_no_cell_of_a_valid_file_poses_as_further_rows(tmp_path, encoding, end):
     def read_rows(table_rows):
         text = io.StringIO()
         csv.writer(text, lineterminator=end).writerows(table_rows)
-        return read(write_table(tmp_path, text.getvalue().encode(encoding)), OLD_TABLE, PERSONS)
+        return read(write_table(tmp_path, text.getvalue().encode(encoding)), codebook=PERSONS)
 
     fake_lines = "".join(f"{end}p{k},5,1,no,x" for k in range(20)) + end
     shifted_by_a_byte = "".join(chr(ord(letter) << 8) for letter in fake_lines)
@@ -213,7 +212,7 @@ def test_a_placeholder_names_no_person(tmp_path):
 
 def test_an_unquoted_carriage_return_does_not_split_a_record(tmp_path):
     text = 'patient,dose,city,label,note,more\np1,1,1,no,a\rb,"\np2,1,1,no,,\np3,1,1,no,,\n"\np4,1,1,no,,\n'
-    assert read(write_table(tmp_path, text.encode()), OLD_TABLE, PERSONS).sources == ("rows.csv, line 6",)
+    assert read(write_table(tmp_path, text.encode()), codebook=PERSONS).sources == ("rows.csv, line 6",)
 
 
 def test_the_first_line_of_json_lines_decides_nothing(tmp_path):
@@ -456,11 +455,10 @@ def test_predict_reads_images_alike(tmp_path, fit):
     ['1;1;no;"pasted', "2;1;no;fine", '";one cell too many'],
     ['1;1";no;"pasted', "2;1;no;fine", '"'],
 ])  # fmt: skip
-def test_a_cell_whose_lines_could_be_rows_is_refused_by_new_teams(tmp_path, lines, end):
+def test_a_cell_whose_lines_could_be_rows_is_refused(tmp_path, lines, end):
     write_table(tmp_path, end.join(["dose;city;label;note", "9;1;no;", *lines]))
     with pytest.raises(UsageError, match="rows.csv, line 3: .*JSON Lines or Parquet"):
         read(tmp_path, codebook=ROWS)
-    assert read(tmp_path, OLD_TABLE, ROWS).sources
 
 
 def test_other_line_breaks_and_stray_marks_are_read(tmp_path):
@@ -480,7 +478,6 @@ def test_the_files_of_earlier_runs_are_no_samples(tmp_path, run):
     write_files(tmp_path, {"results/lab.csv": table, f"{run}copies.csv": table, f"{run}stage1/config.json": "{}"})
     samples = read(tmp_path, TEXT)
     assert samples.sources == ("results/lab.csv, line 2",) and "earlier runs" in samples.notes[-1]
-    assert len(read(tmp_path, replace(TEXT, rules=9)).sources) == 2
 
 
 def test_codes_and_constant_columns_are_only_warned_of(tmp_path):

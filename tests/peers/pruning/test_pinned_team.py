@@ -1,4 +1,4 @@
-"""Pin what a team of format 16 sends while it agrees and prunes, and what it stores.
+"""Pin what a team sends while it agrees and prunes, and what it stores.
 
 python -m tests.peers.pruning.test_pinned_team    write pinned_team.json anew
 """
@@ -7,7 +7,6 @@ import json
 import tempfile
 from itertools import groupby
 from pathlib import Path
-from unittest import mock
 
 import pytest
 
@@ -25,8 +24,7 @@ PRUNINGS = Pruning("if", "auto"), Pruning("cascade", "0.6")
 def describe_team(folder):
     """Return the messages of the first owner, and the samples and results of each pruning."""
     tables = [make_animals(k).assign(fur=lambda rows: (rows.x > 3).map({True: "red", False: "grey"})) for k in range(3)]
-    with mock.patch("decentralized.peers.team_file.FORMAT", 16):
-        team = train_team(folder, tables, f"{FLAGS} --dtype float64 --worker_weights equal")
+    team = train_team(folder, tables, f"{FLAGS} --dtype float64 --worker_weights equal")
     agreed = sorted(path.name for path in (team.runs[0].path / "journal" / str(AGREE)).iterdir())
     sent = []
 
@@ -49,7 +47,7 @@ def describe_team(folder):
 
 @pytest.mark.slow
 @pytest.mark.filterwarnings("ignore:scores of 'if' may be", "ignore:the model always gives the same")
-def test_an_older_team_agrees_and_prunes_as_released(tmp_path):
+def test_a_team_agrees_and_prunes_as_pinned(tmp_path):
     assert describe_team(tmp_path) == load(PINNED)
 
 

@@ -26,7 +26,6 @@ from decentralized.training.protocols.ridge import Sums, solve_ridge
 from decentralized.training.storage import known_judges
 from decentralized.utils.errors import UsageError
 from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.formats import FORMAT
 from decentralized.utils.stored.pruning_sentences import EQUAL_STEPS
 from decentralized.utils.stored.run_files import read_labels
 from decentralized.visualization.report import write_report
@@ -348,10 +347,8 @@ def test_owners_that_are_killed_end_with_the_same_bits(team, corrected, monkeypa
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("rules", [17, FORMAT])
-def test_a_real_judge_follows_the_amp_of_a_new_team(rules, tmp_path, monkeypatch):
+def test_a_real_judge_follows_the_amp_of_the_team(tmp_path, monkeypatch):
     monkeypatch.undo()  # of the made-up judge
-    monkeypatch.setattr("decentralized.peers.team_file.FORMAT", rules)
     publish(tmp_path / "tiny", "dinov2")
     compute_parts, precisions = frozen_features.compute_parts, set()
 
@@ -360,11 +357,10 @@ def test_a_real_judge_follows_the_amp_of_a_new_team(rules, tmp_path, monkeypatch
         return compute_parts(frozen, *arguments)
 
     monkeypatch.setattr(frozen_features, "compute_parts", note_precision)
-    model = "resnet_quick" if rules == FORMAT else "linear"
-    team = train_owners(tmp_path, [misfile_some] * 3, flags=f"--model {model} --epochs 1 --amp")
+    team = train_owners(tmp_path, [misfile_some] * 3, flags="--model resnet_quick --epochs 1 --amp")
     team.finish(ask(**RELABEL | {"check_with": f"hf:{tmp_path / 'tiny'}"}, epochs=0.5))
     models = [path.read_bytes() for run in team.runs for path in run.path.glob("pruning_*/model.safetensors")]
-    assert precisions == {rules == FORMAT} and len(models) == 3 and len(set(models)) == 1
+    assert precisions == {True} and len(models) == 3 and len(set(models)) == 1
 
 
 @pytest.mark.slow

@@ -32,7 +32,6 @@ from decentralized.training.scoring.recorded_run import RecordedRun
 from decentralized.utils.errors import UsageError
 from decentralized.utils.statistics import paired_interval
 from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.formats import FORMAT, Rules
 from decentralized.utils.stored.pruning_sentences import REWEIGHTED
 from decentralized.utils.stored.run_files import read_partition
 from decentralized.visualization import runs
@@ -231,7 +230,7 @@ def test_scores_and_harm_equal_a_simulations_on_the_same_shards_and_folds(pruned
     run = simulate(pruned)
     assert_same_scores(pruned.evidence.scores_m, run, "if")
     validation = Validation([31] * 3, is_checked=True)
-    folds_v = np.concatenate([deal_own_samples(validation, k, run.job.config.seed, Rules(FORMAT)) for k in range(3)])
+    folds_v = np.concatenate([deal_own_samples(validation, k, run.job.config.seed) for k in range(3)])
     monkeypatch.setattr(harm.Team, "deal_folds", lambda _, v: harm.Folds(10, v, torch.from_numpy(folds_v)))
     config = SimpleNamespace(**vars(run.job.config), target="nodes")
     result = examine_run(SimpleNamespace(job=run.job, run=run, config=config))

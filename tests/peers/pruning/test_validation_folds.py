@@ -7,7 +7,6 @@ import numpy as np
 import pytest
 
 from decentralized.peers.pruning.validation_folds import Validation, deal_own_samples, deal_samples, describe_shortage
-from decentralized.utils.stored.formats import Rules
 
 
 @pytest.mark.parametrize(
@@ -29,11 +28,10 @@ def test_each_fold_hides_five_samples_or_the_advice_says_what_is_missing():
             assert Validation(enough, is_checked=True).folds
 
 
-def test_an_owner_permutes_its_rows_from_format_13_and_its_folds_keep_their_sizes():
+def test_an_owner_permutes_its_rows_and_its_folds_keep_their_sizes():
     validation = Validation((60, 45, 60), is_checked=True)
     in_turn = deal_samples(validation.sizes_N, 10)
     for owner in range(3):
-        folds = deal_own_samples(validation, owner, 0, Rules(13))
+        folds = deal_own_samples(validation, owner, 0)
         assert (folds != in_turn[owner]).mean() > 0.7 and sorted(folds) == sorted(in_turn[owner])
-        assert (folds == deal_own_samples(validation, owner, 0, Rules(13))).all()
-        assert (deal_own_samples(validation, owner, 0, Rules(12)) == in_turn[owner]).all()
+        assert (folds == deal_own_samples(validation, owner, 0)).all()
