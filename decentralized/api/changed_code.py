@@ -29,6 +29,7 @@ from decentralized.api.sketches import Figure, parse_values
 from decentralized.api.stored_answers import find_first_stage, has_other_answers
 from decentralized.communication.topology import Topology
 from decentralized.training.core.prepared_job import Job
+from decentralized.training.prediction.trained_model import open_model
 from decentralized.training.protocols import check_algorithm
 from decentralized.training.setup.build import build, change_length
 from decentralized.training.setup.memory_check import check_memory
@@ -42,7 +43,7 @@ from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.errors import UsageError, in_short
 from decentralized.utils.process.progress import say
 from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.run_files import read_json
+from decentralized.utils.stored.run_files import read_json, read_predictions
 from decentralized.utils.user_code import is_own
 
 REGISTRIES: dict[str, dict[str, Any]] = {  # by the setting that names an entry
@@ -61,6 +62,8 @@ OF_CONTENT = re.compile("(data|table)-[0-9a-f]{6}|[0-9a-f]{6}-graph")  # names o
 SUFFIX = "_code"  # of the folders of other code, before their number
 BEYOND_ROUNDING = 10  # times what a nudge of the weights changes
 WHATEVER_THE_START = ("the graph", "the inputs", "the targets", "the learning rates", "the plans of the algorithm")
+OTHER_PREDICTIONS = "a difference in the predictions of the stored model"
+FEWEST_ALIKE = 0.98  # of the stored predictions; rounding may flip a class
 
 Figures = dict[str, Figure]
 
@@ -170,12 +173,12 @@ def compare_run(config: Config, stage: Path, record: dict[str, Any], measured: d
             measured[key] = measure_figures(build_job(is_nudged=is_nudged), stage, length, is_nudged)
         return measured[key]
 
-    # 1. Compare the beginning of the training. If an older run has not recorded its behaviour, a difference may be
-    # this version's. Its replay then decides.
-    is_left_to_replay = RECORD not in record and needs_replay(stage)
-    if is_left_to_replay and find_difference(record.get("identity", {}), build_job(is_nudged=False).identity):
-        return None
-    figures = {} if is_left_to_replay else measure(is_nudged=False)
+    if RECORD not in record and needs_replay(stage):  # a difference in the training may be this version's
+        is_changed = is_own_code(config, "model") and _predicts_otherwise(build_job(is_nudged=False), stage, record)
+        return OTHER_PREDICTIONS if is_changed else None
+
+    # 1. Compare the beginning of the training.
+    figures = measure(is_nudged=False)
     for name, figure in figures.items():
         if name not in stored_figures or figure.is_near(stored_figures[name]):
             continue
@@ -188,7 +191,7 @@ def compare_run(config: Config, stage: Path, record: dict[str, Any], measured: d
     if not is_own_code(config, "model") or not RunFolder(stage).summary_path.is_file():
         return None
     if _has_other_predictions(build_job(is_nudged=False), stage):
-        return "a difference in the predictions of the stored model"
+        return OTHER_PREDICTIONS
     return None
 
 
@@ -197,6 +200,16 @@ def _has_other_predictions(job: Job, stage: Path) -> bool:
     with try_code():
         has_other_loss = has_other_test_loss(job, stage, widen_share(job, COMPUTED))
     return has_other_loss or has_other_answers(stage)
+
+
+def _predicts_otherwise(job: Job, stage: Path, record: dict[str, Any]) -> bool:
+    """Return whether the model file of a run no longer gives its stored predictions. False where that is unknown."""
+    if not RunFolder(stage).predictions_path.is_file() or find_difference(record.get("identity", {}), job.identity):
+        return False
+    stored_m = read_predictions(stage)[1]
+    with try_code():
+        predicted_m = open_model(stage).predicted(job.dataset.test_inputs_m).numpy()
+    return bool(np.isclose(predicted_m, stored_m, rtol=1e-2, atol=1e-3).mean() < FEWEST_ALIKE)
 
 
 def is_beyond_chance(name: str, then: np.ndarray, now: Figures, again: Figures) -> bool:
