@@ -49,6 +49,7 @@ from decentralized.utils.process.progress import Progress, ignored, say
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_files import read_result
 from decentralized.utils.stored.stopwatch import TRAINING, count_time
+from decentralized.utils.stored.upgrade import upgrade_trainer_state
 from decentralized.workers.evaluation import measure_outputs
 from decentralized.workers.parallel.stages import bytes_a_sample
 from decentralized.workers.worker_vision import Fleet
@@ -242,9 +243,9 @@ class Trainer:
     def _restore(self, stored: checkpoint.Checkpoint) -> None:
         """Go to the state of a checkpoint."""
         checkpoint.restore(self.fleet, stored.tensors)
-        state = self.participants.restore_state(stored.state)
+        state = upgrade_trainer_state(self.participants.restore_state(stored.state), self.job.virtual_time.row_bytes)
         self.done = self._saved = stored.round
-        self.totals = Totals.of_state(state, self.job.virtual_time.row_bytes)
+        self.totals = Totals.of_state(state)
         self.stopped = state["stopped"]
         self._losses = state["losses"]
         self.fleet.isolated = set(state["isolated"])

@@ -40,5 +40,6 @@ class EarlyStopping:
 
     def load_state_dict(self, state: dict[str, float | int | None]) -> None:
         """Continue from ``state_dict()``'s result."""
-        self.best, self.best_round = state["best"], state.get("best_round", 0)  # format 3 does not record the second
+        self.best = state["best"]
+        self.best_round = state["best_round"]
         self.evaluations_without_improvement = state["evaluations_without_improvement"]

@@ -251,7 +251,7 @@ class Selection(NamedTuple):
     meaning: str  # what the scores decide, for --help, the terminal and reports
     label: str = ""  # its name in legends and verdicts, if that is another one
     needs_classes: bool = False  # one for each sample
-    substitute: str = ""  # the selection to use where this one cannot be used; without one, such a run is refused
+    substitute: str = ""  # the selection to use in trials of a share, and for --prune_scope global
     has_global_scope: bool = False  # it follows --prune_scope global
     is_by_sound_samples: bool = False  # under that scope, a worker then counts by what it keeps
     has_label_check: bool = False  # it first removes the labels that the check calls wrong
@@ -355,7 +355,12 @@ def is_own_selection(name: str | None) -> bool:
 
 def get_selection_entry(name: str | None) -> Selection:
     """Return what is known of a selection. Of a user's function, or of None, that is nothing."""
-    return (STORED_SELECTIONS | list_selections()).get(str(name), OWN_SELECTION)
+    return list_recorded_selections().get(str(name), OWN_SELECTION)
+
+
+def list_recorded_selections() -> dict[str, Selection]:
+    """Return the built-in selections that a stored pruning may name."""
+    return list_selections() | STORED_SELECTIONS
 
 
 def list_selections() -> dict[str, Selection]:

@@ -17,7 +17,7 @@ from typing import Any
 
 import numpy as np
 
-from decentralized.utils.registry import AUTO, RANDOM_SCORES, Share, list_selections
+from decentralized.utils.registry import AUTO, RANDOM_SCORES, Share, list_recorded_selections
 from decentralized.utils.significance import LEVEL, Difference, correct_by_holm, subtract_seeds
 from decentralized.utils.stored import pruning_sentences
 from decentralized.utils.stored.run_result import Metric
@@ -181,7 +181,7 @@ def identify_stage(stage: ExperimentStage) -> tuple[str, str | None]:
     if not (parts := re.match(r"(.+) \((\w+)\)", stage["name"])):
         return stage["name"], None
     methods = {label: name for name, label in pruning_sentences.SHORT_METHODS.items()}
-    selections = {entry.label: name for name, entry in list_selections().items()}
+    selections = {entry.label: name for name, entry in list_recorded_selections().items()}
     return methods.get(parts[1], parts[1]), selections.get(parts[2], parts[2])
 
 

@@ -32,21 +32,17 @@ CLASSES = "one class per sample"
 
 
 def choose_selection(config: PruningConfig, job: Job, ratio: Share, asked: str | None) -> str:
-    """Return the selection that keeps this share of the samples: the ``asked`` one if it applies, or the default."""
+    """Return the selection that keeps this share of the samples: the ``asked`` one, or the default."""
     if ratio == AUTO:
         return AUTO_SELECTION
-    if asked and (need := find_missing_need(asked, job)):
-        if substitute := get_selection_entry(asked).substitute:
-            return substitute
-        raise UsageError(f"--selection {asked} needs {need}: remove the flag.")
+    task = job.dataset.task
+    if get_selection_entry(asked).needs_classes and not task.one_class:
+        raise UsageError(f"--selection {asked} needs {CLASSES}: remove the flag.")
     if asked:
         return asked
-    task = job.dataset.task
-    if is_top_by_default(config, task):
-        return "top"
-    if not task.one_class:
-        return "cover"
-    return "triage"
+    if task.one_class:
+        return "triage"
+    return "top" if is_top_by_default(config, task) else "cover"
 
 
 def is_top_by_default(config: PruningConfig, task: Task) -> bool:
@@ -63,25 +59,14 @@ def check_selection(config: PruningConfig) -> None:
     if is_own_selection(config.selection):
         load_rule(str(config.selection))
     flag, entry = f"--selection {config.selection}", get_selection_entry(config.selection)
-    if entry.needs_classes and not entry.substitute and not (task := load_data(config).task).one_class:
+    if entry.needs_classes and not (task := load_data(config).task).one_class:
         raise UsageError(f"{flag} needs {CLASSES}, but the task is {task.kind}: remove the flag.")
     if entry.has_label_check and (kind := load_data(config).task.kind) not in KINDS:
         raise UsageError(f"{flag} needs classes, multi-label or regression targets, but the task is {kind}: use top.")
 
 
-def find_missing_need(selection: str | None, job: Job) -> str | None:
-    """Return what a selection needs and this run lacks, or None."""
-    entry = get_selection_entry(selection)
-    if entry.needs_classes and not job.dataset.task.one_class:
-        return CLASSES
-    return None
-
-
 def announce_selections(config: PruningConfig, job: Job) -> None:
     """Name each selection that the command will use, and say what the scores decide in it."""
-    substitute = get_selection_entry(config.selection).substitute
-    if substitute and (need := find_missing_need(config.selection, job)):
-        say_once(f"--selection {config.selection} needs {need}, so the {substitute} is used instead")
     ratios: set[Share] = set(config.sweep) if set(config.methods) != {"random"} else set()
     if config.prunes_by not in (None, *UNSCORED):
         ratios |= set(config.choose_ratio or [config.train_ratio])

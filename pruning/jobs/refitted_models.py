@@ -25,7 +25,7 @@ from decentralized.pruning.stage2.stage_comparison import read_sound_predictions
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.labels.checked_run import prepare_check
 from decentralized.training.labels.refit.checked_correction import draw_stand_ins, refit_last_layer
-from decentralized.training.labels.refit.checked_judgement import count_fold_draws, find_spared, list_fold_groups
+from decentralized.training.labels.refit.checked_judgement import find_spared, list_fold_groups
 from decentralized.training.labels.refit.layer_inputs import NoLastLayer, read_features, read_layer, replace_layer
 from decentralized.training.measuring.final_result import figures_of, measure_lead, write_model
 from decentralized.training.scoring.stage1 import FinishedRun, read_final_state
@@ -115,9 +115,7 @@ def refit_model(run: FinishedRun, is_alone: bool = False) -> Tested:
     weights_k = job.samples.task.weights(job.samples.targets_n).cpu()[ids_k] * torch.cat([torch.ones(v), weights_s])
     start_CA = torch.zeros_like(layer_CA) if is_alone else layer_CA
     group_k = list_fold_groups(job, ids_k)
-    refit = refit_last_layer(
-        start_CA, features_kF, labels[ids_k], weights_k, job.config.seed, group_k, count_fold_draws(job)
-    )
+    refit = refit_last_layer(start_CA, features_kF, labels[ids_k], weights_k, job.config.seed, group_k)
     return measure_model(job, replace_layer(job, model_1D, refit.layer_CA))
 
 

@@ -115,5 +115,5 @@ def publish_checked_data(run: FinishedRun, check: SampleRecord) -> list[str]:
     """Write both files after a check of a classifier's labels."""
     if not run.job.dataset.task.one_class:
         return []
-    stored = read_record(run)  # a program's own check lacks the prunings
+    stored = read_record(run)  # a check that was not stored lacks the prunings
     return publish_record(run, replace(check, harm=stored.harm, removals=stored.removals))

@@ -24,7 +24,7 @@ from decentralized.utils.errors import UsageError
 from decentralized.utils.stored.folder_reader import SAMPLE_COLUMNS, RunFolder
 from decentralized.utils.stored.pruning_sentences import spell_formula
 from decentralized.utils.stored.run_files import read_partition
-from decentralized.utils.stored.score_files import read_scores, strip_digest
+from decentralized.utils.stored.score_files import is_outdated, read_scores, strip_digest
 from decentralized.visualization.reading.sample_scores import owners_of
 from decentralized.visualization.spreadsheet import write_table
 
@@ -47,6 +47,8 @@ def write_score_table(stage1: Stage1) -> Path:
             continue
         with skip_damaged():
             stored = read_scores(path)
+            if is_outdated(stored["settings"], vars(stage1.config)):
+                continue
             if stored["settings"].get("final_state") == stage1.final_state:
                 codes[strip_digest(path.stem)] = stored["settings"].get("code")
                 fold = stored["settings"].get("fold")

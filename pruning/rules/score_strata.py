@@ -28,8 +28,8 @@ CUTOFFS = {0.1: 0.3, 0.2: 0.1, 0.3: 0.1, 0.5: 0.0}
 def keep_by_ccs(request: Request) -> Tensor:
     """Return the ids of the samples to keep."""
     stage1 = request.stage1
-    has_margins = stage1.job.dataset.task.one_class
-    margins_n = load_margins(stage1) if has_margins and choose_cutoff(request.share) > 0 else None
+    has_margins = stage1.job.dataset.task.one_class and choose_cutoff(request.share) > 0
+    margins_n = load_margins(stage1) if has_margins else None
     shards = request.scored.job.shards
     return keep_strata(shards, request.counts_N, request.scores_n.numpy(), stage1.config.seed, margins_n)
 

@@ -65,8 +65,7 @@ def plan_course(basis: Basis) -> Course:
     schedule = fit_schedule(basis, epochs)
     if basis.is_continued:
         return Course(True, epochs, schedule)
-    has_other_milestones = job.config.scheduler == "multistep" and epochs != basis.trained_epochs
-    if has_other_milestones:
+    if job.config.scheduler == "multistep" and epochs != basis.trained_epochs:
         return Course(False, epochs, {"milestones": schedule["milestones"]})
     return Course(False, epochs, {})
 

@@ -33,8 +33,7 @@ def train_by_plan(stage1: FinishedRun, plan: TrainingPlan, reuse: bool) -> Train
     if isinstance(stage1, Stage1):
         stage1.run.release()
         stage1.run.layer_fits.clear()
-    settings = plan.settings
-    config = dataclasses.replace(stage1.config, **{**settings, "worker_weights": plan.worker_weights})
+    config = dataclasses.replace(stage1.config, **{**plan.settings, "worker_weights": plan.worker_weights})
     config = folders.decide_on_resume(config, run_dir, pruning, reuse)
     files = plan.files
     if plan.course.is_continued:

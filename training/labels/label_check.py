@@ -213,9 +213,7 @@ def judge_by_outputs(record: SampleRecord, rule: Rule, outputs_SmC: np.ndarray) 
         group_m = list_groups(record)
         scene_m = model_outputs.list_repeats(run)
         judge_one_class = partial(
-            judge_classes,
-            others=run.others,
-            scene_m=None if scene_m is None else scene_m[: len(labels_m)],
+            judge_classes, others=run.others, scene_m=None if scene_m is None else scene_m[: len(labels_m)]
         )
         judge = judge_one_class if data.task.one_class else judge_findings
         judgement = judge(outputs_SmC, labels_m, is_trained_m, group_m, read_rows(job, has_test))

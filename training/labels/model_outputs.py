@@ -133,9 +133,8 @@ def solve_leaving_out(
     group_m = read_copy_groups(job, has_test)
     factor_m = torch.ones(len(group_m)) if trust_m is None else torch.from_numpy(trust_m)
     merged_mF = None
-    has_named_groups = False
     related = load_related(job)
-    group_m, has_named_groups = join_groups(group_m, related.group_m[: len(group_m)]), related.has_named_groups
+    group_m = join_groups(group_m, related.group_m[: len(group_m)])
     if job.dataset.pictures:
         merged_mF, factor_m = merge_frames(job, factor_m.double())
 
@@ -180,7 +179,7 @@ def solve_leaving_out(
     solution = ridge.solve_ridge(sums, 1, penalty_rule=ridge.find_penalty_rule(job))
     outputs_mC = leave_out(solution)
     # That penalty suits further rows of the same groups. It rises as long as that helps on groups that are left out.
-    while has_named_groups and solution.penalty < PENALTIES[-1]:
+    while related.has_named_groups and solution.penalty < PENALTIES[-1]:
         stronger = ridge.solve_ridge(sums, 1, penalty=PENALTY_STEP * max(solution.penalty, SMALL_PENALTY))
         stronger_mC = leave_out(stronger)
         if measure_error(stronger_mC) >= measure_error(outputs_mC):

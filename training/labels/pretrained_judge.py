@@ -100,9 +100,8 @@ def check_with_features(run: CheckedRun, name: str, features_mF: Tensor) -> Samp
     if is_blind:
         record = replace(unjudged, judgement=withhold_verdicts(record), margin_m=record.margin_m)
     record = replace(record, run=run, has_check=True, seen_tests=count_seen_tests(judge.job))
-    vouching = 0
     result = measure_judge(record, name, logits_mC.argmax(1).numpy())
-    return replace(record, judge=result._replace(is_blind=is_blind, vouching=vouching))
+    return replace(record, judge=result._replace(is_blind=is_blind))
 
 
 def replace_inputs(run: CheckedRun, features_mF: Tensor) -> CheckedRun:

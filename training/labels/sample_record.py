@@ -64,7 +64,7 @@ class WrongCounts(NamedTuple):
 class JudgeResult(NamedTuple):
     """Hold how well a pretrained judge classifies. ``is_worse``: clearly, than stage 1 on the validation samples.
     ``is_blind``: it is no better than chance, and so calls no label wrong. ``vouching``: how many training images
-    nearly equal another, in a format that lets them vouch for each other."""
+    vouch for a nearly equal one, in a stored check up to format 16."""
 
     name: str
     test_accuracy: float

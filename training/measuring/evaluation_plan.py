@@ -65,7 +65,7 @@ def plan_evaluations(
     fewest = FEWEST_TIMES
     if has_costly_curves(job) and has_consensus:
         least = LEAST_OF_COSTLY
-        fewest = min(fewest, FEWEST_OF_COSTLY)
+        fewest = FEWEST_OF_COSTLY
     few = min(val, least)
     if every is None:
         wanted = min(rounds, max(epochs, LEAST_TIMES))

@@ -103,15 +103,10 @@ def observers_of(trainer: Watched) -> list[Observer]:
         return every
     observers: list[Observer] = [MetricsLines(), *every]
     observers += [] if trainer.config.quiet else [Bar()]
-    return observers + [load(OBSERVERS, name, "observer")() for name in logs_of(trainer.config)]
-
-
-def logs_of(config: Config) -> tuple[str, ...]:
-    """The dashboards that a run tells (training/measuring/dashboards.py)."""
-    return tuple(dict.fromkeys(config.log))
+    return observers + [load(OBSERVERS, name, "observer")() for name in dict.fromkeys(trainer.config.log)]
 
 
 def check_logs(config: Config) -> None:
     """Raises :class:`UsageError` where a package of theirs is missing."""
-    for name in logs_of(config):
+    for name in config.log:
         check_installed([name], "log", f"{name_flag('log')} {name}")

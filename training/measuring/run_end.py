@@ -29,9 +29,8 @@ class Totals:
     samples: int = 0
 
     @classmethod
-    def of_state(cls, state: dict[str, Any], row_bytes: int) -> Totals:
-        """Return the totals of a checkpoint. Older checkpoints counted only rows, of ``row_bytes`` each."""
-        state = {"bytes": state["messages"] * row_bytes, **state}
+    def of_state(cls, state: dict[str, Any]) -> Totals:
+        """Return the totals of a checkpoint."""
         return cls(**{field.name: state[field.name] for field in dataclasses.fields(cls)})
 
 

@@ -30,9 +30,9 @@ class Model(nn.Module):
 
     mean: Tensor
     std: Tensor
-    reading: Mapping[str, Any] = {}  # modules that older versions pickled have none of these three
-    blueprint: Mapping[str, Any] = {}
-    layers = ""  # of the network that the blueprint builds
+    reading: Mapping[str, Any]
+    blueprint: Mapping[str, Any]
+    layers: str  # of the network that the blueprint builds
 
     def __init__(self, trained: TrainedModel):
         super().__init__()

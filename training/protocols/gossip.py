@@ -77,10 +77,6 @@ class Gossip(Protocol):
         """Return the bytes that cross a link in a round."""
         return self.rows_a_message * job.virtual_time.row_bytes
 
-    def has_failures(self, job: Job) -> bool:
-        """Return whether ``--absent_workers``, ``--lost_messages`` and ``--final_average`` act on a run."""
-        return self.may_fail
-
     def plan(self, job: Job, r: int) -> RoundPlan:
         """Return the plan of round r: every worker trains, and averages with its neighbours."""
         config, clock = job.config, job.virtual_time
@@ -89,7 +85,7 @@ class Gossip(Protocol):
         lr, W = job.learning_rate(r, self.rounds(job)), self.mixing(job, r)
         steps_N = steps_N * job.once("has samples", lambda: torch.tensor([len(shard) > 0 for shard in job.shards]))
         sent = W
-        if self.has_failures(job):
+        if self.may_fail:
             exchange = choose_exchange(job, r, self.rounds(job), W)
             sent, W = exchange.sent, exchange.mixing
             steps_N = steps_N * torch.from_numpy(exchange.present_N)
@@ -554,6 +550,7 @@ class DiLoCo(Gossip):
     further_rows = 4
     rows_alone = False
     shared, has_edges = True, False
+    may_fail = False  # a worker that misses an average would no longer hold the common model
 
     def check(self, job: Job) -> None:
         """Raise :class:`UsageError` where workers do not start from one model."""
@@ -563,10 +560,6 @@ class DiLoCo(Gossip):
     def mixing(self, job: Job, r: int) -> sparse.csr_array:
         """Return the matrix that gives everybody the mean."""
         return job.once("mean", lambda: averaging(job.config.num_workers))
-
-    def has_failures(self, job: Job) -> bool:
-        """Return False: a worker that misses an average would no longer hold the common model."""
-        return False
 
     def plan(self, job: Job, r: int) -> RoundPlan:
         """Let all train and average, with a row up and one down for each, as over a server."""

@@ -80,27 +80,21 @@ def add_ones(features_nF: Tensor) -> Tensor:
 
 @dataclass
 class Solution:
-    """A ridge regression with weight [C, F] and bias [C]. For new samples are expected: the mean squared error [C], and
-    the mean output ``hit`` for the class of a sample."""
+    """A ridge regression with weight [C, F] and bias [C], and the mean squared error [C] expected of new samples."""
 
     penalty: float
     weight_CF: Tensor
     bias_C: Tensor
     error_C: Tensor
-    hit: Tensor
     variance: Tensor  # of the targets, summed over the outputs
 
 
 def solve_ridge(
-    sums: Sums,
-    num_workers: int,
-    penalty: float | None = None,
-    rounding: float = ROUNDING,
-    penalty_rule: PenaltyRule = choose_penalty,
+    sums: Sums, num_workers: int, penalty: float | None = None, penalty_rule: PenaltyRule = choose_penalty
 ) -> Solution:
     """Return the ridge regression for sums that are averages over workers: a differentiable function of them, for this
     ``penalty`` (default: the one that ``penalty_rule`` chooses)."""
-    of_features, of_targets = standardize_sums(sums, num_workers, rounding)
+    of_features, of_targets = standardize_sums(sums, num_workers)
     penalty = penalty_rule(of_features, of_targets) if penalty is None else penalty
     damped_FF = of_features.covariance_FF + penalty * torch.eye(len(of_features.std_F), dtype=torch.float64)
     inverse_FF = torch.cholesky_inverse(torch.linalg.cholesky(damped_FF))
@@ -108,13 +102,11 @@ def solve_ridge(
     explained_C = (weight_FC * (of_targets.products_FC + penalty * weight_FC)).sum(0)
     share = (1 + len(inverse_FF) - penalty * inverse_FF.trace()) / of_features.n
     weight_CF = (weight_FC / of_features.std_F[:, None]).T
-    fitted_hit = of_targets.mean_C.square().sum() + (weight_FC * of_targets.products_FC).sum()
     return Solution(
         penalty,
         weight_CF,
         of_targets.mean_C - weight_CF @ of_features.mean_F,
         estimate_error(of_targets.variance_C - explained_C, share),
-        1 - (1 - fitted_hit) / (1 - share),
         of_targets.variance_C.sum(),
     )
 
@@ -134,14 +126,14 @@ def choose_scale(solution: Solution) -> Tensor:
     return sharpening * log_ratio / share
 
 
-def standardize_sums(sums: Sums, num_workers: int, rounding: float = ROUNDING) -> tuple[FeatureMoments, TargetMoments]:
+def standardize_sums(sums: Sums, num_workers: int) -> tuple[FeatureMoments, TargetMoments]:
     """Return the moments of features and targets from sums that are averages over workers."""
     gram_GG, products_GC = num_workers * sums.gram_GG, num_workers * sums.products_GC
     n = gram_GG[-1, -1]
     mean_F, mean_C = gram_GG[:-1, -1] / n, products_GC[-1] / n
     covariance_FF = gram_GG[:-1, :-1] / n - mean_F[:, None] * mean_F
     variance_F = covariance_FF.diagonal()
-    is_constant_F = variance_F <= SMALLEST_VARIANCE + rounding * mean_F.square()  # such a feature gets no weight
+    is_constant_F = variance_F <= SMALLEST_VARIANCE + ROUNDING * mean_F.square()  # such a feature gets no weight
     std_F = torch.where(is_constant_F, 1.0, variance_F).sqrt().masked_fill(is_constant_F, torch.inf)
     products_FC = (products_GC[:-1] / n - mean_F[:, None] * mean_C) / std_F[:, None]
     variance_C = num_workers * sums.squares_C / n - mean_C.square()
@@ -280,7 +272,7 @@ class Ridge(Protocol):
         """Return the last layer for averaged sums, and its penalty."""
         G, C = job.samples.shape[0] + 1, job.dataset.task.num_outputs
         sums = Sums.from_vector(sums_S, G, C)
-        solution = solve_ridge(sums, job.config.num_workers, penalty, ROUNDING, find_penalty_rule(job))
+        solution = solve_ridge(sums, job.config.num_workers, penalty, find_penalty_rule(job))
         scale = choose_scale(solution) if job.dataset.task.one_class else 1.0
         return {"weight": scale * solution.weight_CF, "bias": scale * solution.bias_C}, solution.penalty
 

@@ -60,6 +60,7 @@ from decentralized.utils.statistics import mean_interval
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.pruning_sentences import UNSCORED, spell_method
 from decentralized.utils.stored.run_files import read_json, write_json
+from decentralized.utils.stored.score_files import describe_weights, is_outdated, read_scores
 from decentralized.utils.stored.score_sentences import relate_to_ceiling
 from decentralized.utils.stored.sentences import describe_guessing
 
@@ -190,10 +191,23 @@ def read_audited_lds(stage1: Stage1, method: str) -> tuple[float, float] | None:
         judged_by = {name: record[name] for name in ("target", "objective") if name in record}
         if record["run"] != stage1.job.identity["digest"] or judged_by != describe_objective(stage1.config):
             return None
-        found = record["methods"][label_method(stage1.config, method)]
+        label = label_method(stage1.config, method)
+        found = record["methods"][label]
+        if is_of_outdated_scores(stage1, label, found.get("scores")):
+            return None
         return relate_to_ceiling(float(found["lds"]), float(found["interval"][0]), record.get("ceiling"))
     except (UsageError, KeyError, TypeError, IndexError, ValueError):  # it is damaged, or of another version
         return None
+
+
+def is_of_outdated_scores(stage1: Stage1, label: str, digest: str | None) -> bool:
+    """Return whether the digest in an audit is that of scores which ignored the weights of the samples."""
+    path = RunFolder(stage1.folder).locate_scores(label)
+    if not describe_weights(vars(stage1.config)) or not path.is_dir():
+        return False
+    stored = read_scores(path)
+    settings = stored.pop("settings")
+    return is_outdated(settings, vars(stage1.config)) and digest in (None, digest_tensors(stored))
 
 
 # ---- metasmoothness -------------------------------------------------------------------------------------------------

@@ -82,7 +82,7 @@ class Situation:
 
     @property
     def scored_network(self) -> str | None:
-        """Return ``--model_A``."""
+        """Return ``--model_A``, the network of stage 1."""
         return self.given.get("model_A")
 
     @property

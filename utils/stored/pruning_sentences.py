@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any
 
 from decentralized.utils.process.shell_words import join_words
-from decentralized.utils.registry import AUTO, RANDOM_SCORES, Share, get_selection_entry, list_selections
+from decentralized.utils.registry import AUTO, RANDOM_SCORES, Share, get_selection_entry, list_recorded_selections
 from decentralized.utils.stored.run_result import Interval, Metric
 from decentralized.utils.stored.schema import Loser
 from decentralized.utils.stored.sentences import (
@@ -426,7 +426,7 @@ def title_comparison(record: Mapping[str, Any]) -> str:
 
 def explain_selections(selections: Sequence[str | None]) -> list[str]:
     """Return what these selections do."""
-    entries = {name: entry for name, entry in list_selections().items() if name in selections}
+    entries = {name: entry for name, entry in list_recorded_selections().items() if name in selections}
     return [f"{spell_selection(name)}: {entry.meaning}" for name, entry in entries.items() if not entry.is_ranking]
 
 
@@ -581,7 +581,7 @@ def list_sweep_notes(record: Mapping[str, Any], has_advice: bool = True) -> list
 def name_swept_method(method: str, sweep: Mapping[str, Any]) -> str:
     """Return a method of a sweep with its selection. Where a sweep compares selections, its methods are called like
     "if (cover)"."""
-    for selection in list_selections():
+    for selection in list_recorded_selections():
         if method.endswith(f" ({selection})"):
             return name_pruning({"algorithm": method.removesuffix(f" ({selection})"), "selection": selection})
     return name_pruning({"algorithm": method, **{key: sweep.get(key) for key in ("selection", "is_centred")}})

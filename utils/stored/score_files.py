@@ -115,6 +115,20 @@ def is_outdated(record: Mapping[str, Any], config: Mapping[str, Any]) -> bool:
     return bool(describe_weights(config, method)) and not record.get("has_weights") and record.get("ratio") != 1
 
 
+def find_current_scores(path: Path, config: Mapping[str, Any]) -> Path:
+    """Return the scores that replace outdated ones, if they were computed again, and otherwise the given path.
+
+    Outdated scores stay where they are, so the new ones have a digest in their name."""
+    if not describe_weights(config) or not is_outdated(settings := read_scores(path)["settings"], config):
+        return path
+    for other in sorted(path.parent.glob("*.zarr")):
+        if other != path and strip_digest(other.stem) == strip_digest(path.stem):
+            new = read_scores(other)["settings"]
+            if not is_outdated(new, config) and new.get("fold") == settings.get("fold"):
+                return other
+    return path
+
+
 def _kinds(scores: Sequence[str], whose: Sequence[str]) -> dict[str, type]:
     return {**dict.fromkeys(scores, np.float64), **dict.fromkeys(whose, np.int64)}
 

@@ -154,9 +154,9 @@ def describe_edge_scores(
 
 
 def describe_explainer(record: Mapping[str, Any]) -> str:
-    """Return the method of explain.json, and what it measures. Before format 14 that was always the same."""
-    title = name_method(record.get("method", "cascade"), record)
-    effect = QUANTITIES.get(str(record.get("quantity")), QUANTITIES["loss"])
+    """Return the method of explain.json, and what it measures."""
+    title = name_method(record["method"], record)
+    effect = QUANTITIES.get(str(record["quantity"]), QUANTITIES["loss"])
     has_labels = all(query.get("truth") is not None for query in record["queries"])
     return f"method: {title}; {effect} of the {'true label' if has_labels else 'prediction'}"
 

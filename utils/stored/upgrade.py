@@ -83,3 +83,39 @@ def upgrade_comparison(path: Path, stored: Json) -> Json:
     pruned = "stage2_noprune" if method == "noprune" else f"stage2_{method}_{stored.get('ratio', 1):g}"
     runs = {"stage1": [f"{prefix}stage1" for prefix in prefixes], "stage2": [prefix + pruned for prefix in prefixes]}
     return {**stored, "runs": runs}
+
+
+def upgrade_trainer_state(stored: Json, row_bytes: int) -> Json:
+    """Return the state in a checkpoint with the bytes that were sent, and with the best round."""
+    stopping = {"best_round": 0, **stored["early_stopping"]}
+    return {"bytes": stored["messages"] * row_bytes, **stored, "early_stopping": stopping}
+
+
+def upgrade_explanations(stored: Json) -> Json:
+    """Return an explain.json with its method and what that measures. Up to format 13, these were always the same."""
+    return {"method": "cascade", "quantity": "loss", **stored}
+
+
+def upgrade_smoothness(stored: Json, audit: Json) -> Json:
+    """Return a smoothness.json. Older versions wrote its entries only into audit.json."""
+    if stored or not audit.get("metasmoothness"):
+        return stored
+    return {**audit["metasmoothness"], "fraction": audit["fraction"]}
+
+
+def upgrade_test_corrections(stored: Json) -> Json:
+    """Return the config.json of a corrected run with ``test_corrections``. Up to format 9, all corrections count."""
+    return {"test_corrections": stored["files"]["corrections"], **stored}
+
+
+def upgrade_derivative(stored: Json, config: Mapping[str, Any]) -> Json:
+    """Return a config.json with ``no_derivative``, which its settings decided before it was recorded."""
+    if "no_derivative" in stored:
+        return stored
+    usual = {"aggregation": "mean", "init": "common", "byzantine": None, "dp_noise": None}
+    obstacles = [name for name, value in usual.items() if config.get(name, value) != value]
+    if config.get("optimizer", "sgd") not in ("sgd", "nesterov", "adam", "adamw"):
+        obstacles.append("optimizer")
+    if config.get("protocol") in ("fedasync", "choco"):
+        obstacles.append("protocol")
+    return stored | {"no_derivative": ", ".join(obstacles) or None}

@@ -11,7 +11,7 @@ from matplotlib.figure import Figure
 from matplotlib.lines import Line2D
 from matplotlib.ticker import MaxNLocator
 
-from decentralized.utils.registry import list_selections
+from decentralized.utils.registry import list_recorded_selections
 from decentralized.utils.stored.pruning_sentences import (
     EQUAL_STEPS,
     describe_stage2_training,
@@ -112,6 +112,6 @@ def draw_sweep(sweep: Sweep, width: float = 6.8, names: Names = None) -> Figure:
 
 def _drop_selection(name: str) -> str:
     """Return the method of a line in a sweep. One that compares selections calls its lines like "if (cover)"."""
-    for selection in list_selections():
+    for selection in list_recorded_selections():
         name = name.removesuffix(f" ({selection})")
     return name

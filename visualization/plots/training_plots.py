@@ -34,29 +34,30 @@ MOST_NAMED_STAGES = 24  # that have room for what they begin and end with
 
 
 @styled
-def draw_training(lines: Lines, x: str = "round", shown: Shown | None = None) -> Figure:
-    """Draw loss and metric over ``x`` ('round' or 'epoch'): workers thin, mean and consensus thick.
+def draw_training(lines: Lines, shown: Shown | None = None) -> Figure:
+    """Draw loss and metric over rounds: workers thin, mean and consensus thick.
     ``shown``: what they are, cross-entropy and accuracy unless given."""
     shown = shown or Shown()
     figure = Figure(figsize=(9, 3.8))
     loss, metric = figure.subplots(1, 2)
     for axes, measure in (loss, shown.loss), (metric, shown.metric):
         what = measure.name
-        style.worker_lines(axes, lines, x, f"worker_val_{what}")
+        style.worker_lines(axes, lines, "round", f"worker_val_{what}")
         if measure is shown.loss:
-            train = style.series(lines, x, "train_loss")
+            train = style.series(lines, "round", "train_loss")
             style.line(axes, *train, label="training, mean of workers", color=style.BLACK, linestyle=":", linewidth=1.8)
-        mean, consensus = style.series(lines, x, f"val_{what}"), style.series(lines, x, f"consensus_val_{what}")
+        mean = style.series(lines, "round", f"val_{what}")
+        consensus = style.series(lines, "round", f"consensus_val_{what}")
         style.line(axes, *mean, label="validation, mean of workers", color=style.BLUE, linewidth=2.4)
         if len(consensus[0]):
             label = "validation, averaged model"
             style.line(axes, *consensus, label=label, color=style.RED, linewidth=2.4, linestyle="--")
-        axes.set_xlabel(x)
+        axes.set_xlabel("round")
         style.round_ticks(axes)
         style.note_if_empty(axes)
-    loss.set(ylabel=f"{shown.loss.long}{shown.loss.units}", title=f"Loss over {x}s")
+    loss.set(ylabel=f"{shown.loss.long}{shown.loss.units}", title="Loss over rounds")
     style.loss_scale(loss)
-    said = f"Validation {shown.metric.words} over {x}s{shown.metric.direction}"
+    said = f"Validation {shown.metric.words} over rounds{shown.metric.direction}"
     metric.set(ylabel=f"validation {shown.metric.words}{shown.metric.units}", title=said)
     metric_scale(metric, shown.metric)
     style.legend_below(figure, loss)
@@ -64,15 +65,15 @@ def draw_training(lines: Lines, x: str = "round", shown: Shown | None = None) ->
 
 
 @styled
-def draw_consensus_distance(lines: Lines, x: str = "round") -> Figure:
-    """Draw how far the workers' parameters are from their mean over ``x``, on a log scale."""
+def draw_consensus_distance(lines: Lines) -> Figure:
+    """Draw how far the workers' parameters are from their mean over rounds, on a log scale."""
     figure = Figure(figsize=(5.6, 3.6))
     axes = figure.subplots()
-    x_T, distance_T = style.series(lines, x, "consensus_distance")
+    x_T, distance_T = style.series(lines, "round", "consensus_distance")
     if len(x_T) > 1 and distance_T[0] < 1e-4 * distance_T[1]:
         x_T, distance_T = x_T[1:], distance_T[1:]  # a common start: rounding alone, decades below the rest
     axes.set(
-        xlabel=x,
+        xlabel="round",
         ylabel="RMS distance of the workers'\nparameters from their mean",
         title="Consensus distance",
     )

@@ -21,6 +21,7 @@ from decentralized.utils.stored.owner_results import OwnerGains, compare_owners
 from decentralized.utils.stored.run_files import read_json, read_labels, read_partition
 from decentralized.utils.stored.run_result import Result
 from decentralized.utils.stored.schema import Audit, Comparison, Corruption, Evaluation, LabelCheck, NodeView
+from decentralized.utils.stored.upgrade import upgrade_smoothness
 from decentralized.visualization.drawing.measures import Measure, Shown, read_shown
 from decentralized.visualization.reading.alone_comparison import AloneComparison, choose_comparison
 from decentralized.visualization.reading.own_table import OwnTable
@@ -188,10 +189,7 @@ class Records:
     @cached_property
     def smoothness(self) -> dict[str, Any]:
         """Return the metasmoothness; empty where it was not measured."""
-        if found := read_optional(self.run_folder.smoothness_path):
-            return found
-        found = self.audit_file.get("metasmoothness") or {}  # older versions wrote it there only
-        return {**found, "fraction": self.audit_file["fraction"]} if found else {}
+        return upgrade_smoothness(read_optional(self.run_folder.smoothness_path), self.audit_file)
 
     @cached_property
     def comparison_paths(self) -> list[Path]:

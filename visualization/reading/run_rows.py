@@ -22,6 +22,7 @@ from decentralized.utils.stored.pruning_sentences import KEEPING_ALL, UNSCORED, 
 from decentralized.utils.stored.run_files import PathLike, read_json
 from decentralized.utils.stored.run_result import Metric
 from decentralized.utils.stored.stage_folders import seeds_of, stages_of
+from decentralized.utils.stored.upgrade import upgrade_test_corrections
 from decentralized.utils.user_code import parse_options
 from decentralized.visualization.drawing.measures import setting_text
 from decentralized.visualization.reading.stage_groups import group_stages, is_control
@@ -176,8 +177,8 @@ def read_row(label: str, folder: Path, stages: Sequence[RunFolder]) -> Row:
     with contextlib.suppress(KeyError, TypeError):  # the record has no digests
         data = record["identity"]["data"]
         row.test_digests = str(data["test_inputs"]), str(data["test_labels"])
-        if config.get("corrections"):  # older runs do not record which part these changed
-            row.test_corrections = str(record.get("test_corrections", record["files"]["corrections"]))
+        if config.get("corrections"):
+            row.test_corrections = str(upgrade_test_corrections(record)["test_corrections"])
     return row
 
 

@@ -17,7 +17,7 @@ from decentralized.utils.registry import BASELINES, INFLUENCE, RANDOM_SCORES
 from decentralized.utils.stored.checked_json import damaged, read_json
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_files import PathLike, read_labels, read_partition, read_sources
-from decentralized.utils.stored.score_files import is_outdated, read_scores, strip_digest
+from decentralized.utils.stored.score_files import find_current_scores, is_outdated, read_scores, strip_digest
 from decentralized.utils.stored.stage_folders import no_run, seeds_of, stages_of
 from decentralized.utils.user_code import is_own, short
 
@@ -110,10 +110,10 @@ def find_scores(stage: Path, method: str | None) -> Path:
     if not paths:
         raise UsageError(f"{stage} has no scores; {_how_to_score(stage, method or 'cascade')}")
     if method is None:
-        return paths[_choose_only_scores(stage, paths)]
-    if method in paths:
-        return paths[method]
-    return paths[_match_scores(stage, paths, method)]
+        method = _choose_only_scores(stage, paths)
+    elif method not in paths:
+        method = _match_scores(stage, paths, method)
+    return find_current_scores(paths[method], RunFolder(stage).read_setup()["config"])
 
 
 def _choose_only_scores(stage: Path, paths: Mapping[str, Path]) -> str:

@@ -21,6 +21,7 @@ from decentralized.utils.stored.run_files import read_json
 from decentralized.utils.stored.schema import Cause, Explanation
 from decentralized.utils.stored.score_files import name_with_formula
 from decentralized.utils.stored.score_sentences import describe_ceiling, describe_explainer
+from decentralized.utils.stored.upgrade import upgrade_explanations
 from decentralized.visualization.drawing.measures import Measure
 from decentralized.visualization.plots.pruning_plots import name_baselines, prunings
 from decentralized.visualization.reading.run_records import Records
@@ -78,7 +79,8 @@ def explanations(run: Records) -> list[Any]:
     if not folder.explain_path.is_file():
         return []
     owners = dict(enumerate(run.owners))
-    explained, record = folder.read_explanations(), read_json(folder.explain_path)
+    explained = folder.read_explanations()
+    record = upgrade_explanations(read_json(folder.explain_path))
     method = Text(f"{capitalize(describe_explainer(record))}.", "note")
     if record.get("has_rows"):
         return [method, *(tabulate_rows(one, owners) for one in explained)]

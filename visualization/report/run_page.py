@@ -10,6 +10,7 @@ import numpy as np
 from decentralized.utils.process.shell_words import quote_word
 from decentralized.utils.stored import sentences
 from decentralized.utils.stored.run_files import read_json
+from decentralized.utils.stored.upgrade import upgrade_derivative
 from decentralized.utils.user_code import is_own
 from decentralized.visualization.plots.figures import find_pictures
 from decentralized.visualization.plots.several_runs import load_final
@@ -35,9 +36,6 @@ from decentralized.visualization.report.summary import (
     write_audit_command,
 )
 
-UNSCORED = ("fedasync", "choco")  # protocols of older runs, which do not say whether they have a derivative,
-SCORED = {"optimizer": ("sgd", "nesterov", "adam", "adamw"), "aggregation": ("mean",), "init": ("common",),
-          "byzantine": (None,), "dp_noise": (None,)}  # and settings with which the others have one  # fmt: skip
 MOST_NUMBERS = 40_000  # of metrics.jsonl in the embedded data
 
 
@@ -144,10 +142,7 @@ def can_be_scored(run: Records) -> bool:
     """Whether influence methods have the derivative of the run."""
     if run.summary.get("isolated"):
         return False
-    if "no_derivative" in run.config_file:
-        return run.config_file["no_derivative"] is None
-    plain = all(run.config.get(name, known[0]) in known for name, known in SCORED.items())
-    return plain and run.config.get("protocol") not in UNSCORED
+    return upgrade_derivative(run.config_file, run.config)["no_derivative"] is None
 
 
 def data(run: Records) -> dict[str, Any]:

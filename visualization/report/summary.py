@@ -16,11 +16,18 @@ import numpy as np
 from decentralized.utils.process.shell_words import join_words
 from decentralized.utils.registry import RANDOM_SCORES, get_reader_name, get_selection_entry, is_table_data
 from decentralized.utils.stored import pruning_sentences, score_sentences, sentences
+from decentralized.utils.stored.checked_json import read_json
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.later_model import locate_new_model
 from decentralized.utils.stored.owner_results import OwnerGains, describe_gain
 from decentralized.utils.stored.run_result import Commonest, spell_metric
-from decentralized.utils.stored.score_files import EDGES, describe_weights, is_outdated, read_scores
+from decentralized.utils.stored.score_files import (
+    EDGES,
+    describe_weights,
+    find_current_scores,
+    is_outdated,
+    read_scores,
+)
 from decentralized.utils.stored.stopwatch import WHOLE, add_times, describe_shares, format_seconds, read_times
 from decentralized.utils.user_code import is_own
 from decentralized.utils.wording import count_noun
@@ -324,14 +331,23 @@ def describe_outdated_scores(run: Records) -> list[Text]:
     """Return lines where an older version computed scores, or pruned by scores, without the weights of the samples."""
     if not describe_weights(run.config):
         return []
-    found, paths = [], [run.run_folder.locate_scores(name) for name in run.scored]
-    if any(is_outdated(read_scores(path)["settings"], run.config) for path in paths):
+    found = []
+    paths = [run.run_folder.locate_scores(name) for name in run.scored]
+    outdated = [path for path in paths if is_outdated(read_scores(path)["settings"], run.config)]
+    if any(find_current_scores(path, run.config) == path for path in outdated):
         found.append(Text("These scores ignore the weights of the samples: main_pruned.py computes them again.", "bad"))
+    elif outdated:
+        names = ", ".join(path.name for path in outdated)
+        found.append(Text(f"New scores replace {names}, which ignored the weights of the samples.", "note"))
+        found.append(Text("An audit or a picture from before that may still show the old scores.", "note"))
+    explain_path = run.run_folder.explain_path
+    if explain_path.is_file() and is_outdated(read_json(explain_path), run.config):
+        found.append(Text("The explanations ignored the weights of the samples: repeat --explain.", "bad"))
     prunings = {stage.path.name: stage.read_setup()["pruning"] for stage in run.run_folder.list_stages()}
     cleanings = pruning_sentences.CLEANINGS
     prunings = {name: one for name, one in prunings.items() if one and one.get("algorithm") not in cleanings}
-    if names := sorted(name for name, one in prunings.items() if one and is_outdated(one, run.config)):
-        found.append(Text(f"Pruned by scores that ignored the weights of the samples: {', '.join(names)}.", "note"))
+    if stages := sorted(name for name, one in prunings.items() if one and is_outdated(one, run.config)):
+        found.append(Text(f"Pruned by scores that ignored the weights of the samples: {', '.join(stages)}.", "note"))
     return found
 
 

@@ -76,7 +76,6 @@ def correct_labels(
     seed: int = 0,
     is_spared_n: Tensor | None = None,
     groups: tuple[Tensor, Tensor] | None = None,
-    draws: int = DRAWS,
     weights_v: Tensor | None = None,
 ) -> Correction:
     """Return the probability of each true class, for samples with a cheap label.
@@ -86,7 +85,7 @@ def correct_labels(
     ``memorized_nC``: the part of each sample's logits that the model has learned from this sample alone.
     ``seed``: of the folds. The samples ``is_spared_n`` keep their labels, by default those of
     :func:`find_unjudged`. ``groups``: of the samples [n] and of the checked ones [v], such as their patients.
-    ``draws``: of the folds, at most. ``weights_v``: of checked samples with other class shares (checked_draw.py).
+    ``weights_v``: of checked samples with other class shares (checked_draw.py).
     """
     if is_spared_n is None:
         is_spared_n = find_unjudged(cheap_n, checked_v, cheap_v)
@@ -98,7 +97,6 @@ def correct_labels(
         torch.cat([torch.ones(len(checked_v)) if weights_v is None else weights_v, weights_s]),
         seed,
         None if groups is None else torch.cat([groups[1], groups[0][places_s]]),
-        draws,
     )
     refit = Refit(refit.layer_CA, refit.held_out_vC[: len(checked_v)])
     logits_nC = apply_layer(refit.layer_CA, features_nF)

@@ -22,7 +22,7 @@ from decentralized.training.labels import model_outputs
 from decentralized.training.labels.checked_run import CheckedRun
 from decentralized.training.labels.label_noise import TINY, Judgement
 from decentralized.training.labels.memorization import remove_memorization
-from decentralized.training.labels.refit.checked_correction import DRAWS, apply_layer, correct_labels, find_unjudged
+from decentralized.training.labels.refit.checked_correction import apply_layer, correct_labels, find_unjudged
 from decentralized.training.labels.refit.checked_draw import find_strays, is_balanced_by_cheap_labels, weigh_checked
 from decentralized.training.labels.refit.further_evidence import limit_changes
 from decentralized.training.labels.refit.layer_inputs import NoLastLayer, read_features, read_layer
@@ -86,11 +86,6 @@ def list_fold_groups(job: Job, ids: Tensor) -> Tensor:
     return groups[ids] if groups is not None else ids
 
 
-def count_fold_draws(job: Job) -> int:
-    """Return how often a refit may draw its folds."""
-    return DRAWS
-
-
 def judge_by_checked(
     run: CheckedRun,
     outputs_SmC: np.ndarray,
@@ -147,7 +142,6 @@ def judge_by_refit(
     cheap_v = list_cheap_labels(job)
     is_spared_k = find_spared(job)[cheap]
     judged = cheap[~is_spared_k]
-    weights_v = None
     weights_v = weigh_validation(job, labels[judged], fair_nC[judged], logits_mC[n : n + v])
     correction = correct_labels(
         layer_CA,
@@ -160,7 +154,6 @@ def judge_by_refit(
         seed=job.config.seed,
         is_spared_n=is_spared_k,
         groups=(list_fold_groups(job, job.train_ids[cheap]), list_fold_groups(job, job.val_ids)),
-        draws=count_fold_draws(job),
         weights_v=weights_v,
     )
 
