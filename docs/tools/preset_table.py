@@ -15,8 +15,8 @@ Presets replace the defaults in the tables above. A flag that you give always wi
 holds, unless one of the listed flags switches all of it off. This also happens if the flag merely repeats a default.
 A later preset replaces the values of an earlier one, unless that one is final. `--model_B` goes through the same table.
 
-A run names its presets when it starts, and its `config.json` has the origin of each setting. A stored run keeps the
-presets of its [format](../development/formats.md)."""
+A run names its presets when it starts, and its `config.json` has the origin of each setting. A command that
+continues or scores a [named run](../manual/runs.md#resume) takes its stored settings instead."""
 OF_PRUNE = """\
 On images, this command has the [preset](train.md#defaults-that-depend-on-other-flags) "reliable scores", and so trains
 with other defaults than `train`."""
@@ -24,7 +24,7 @@ with other defaults than `train`."""
 
 def describe_presets() -> list[str]:
     """Return the blocks of the section."""
-    head = ["preset", "applies with", "switched off by", "defaults", "from format"]
+    head = ["preset", "applies with", "switched off by", "defaults"]
     return [INTRODUCTION, format_table(head, [describe_preset(preset) for preset in PRESETS])]
 
 
@@ -33,7 +33,7 @@ def describe_preset(preset: Preset) -> list[str]:
     name = f"{preset.name} (final)" if preset.is_final else preset.name
     switches = ", ".join(f"--{flag} {switch.text}".strip() for flag, switch in preset.unless.items())
     values = ", ".join(spell_default(flag, value) for flag, value in preset.values.items())
-    return [name, quote_flags(preset.when.text), quote_flags(switches), values, str(preset.first_format)]
+    return [name, quote_flags(preset.when.text), quote_flags(switches), values]
 
 
 def spell_default(flag: str, value: object) -> str:

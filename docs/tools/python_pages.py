@@ -1,24 +1,21 @@
 """Write the pages of the reference that show the Python API.
 
-The API is what tests/released/api.json lists, and what the programs in the manual import. Signatures and docstrings are
-read from the source files, because their form at run time depends on the versions of Python and of the libraries.
+MAIN_OBJECTS and BUILDING_BLOCKS list the API. Signatures and docstrings are read from the source files, because their
+form at run time depends on the versions of Python and of the libraries.
 """
 
 from __future__ import annotations
 
 import ast
 import importlib
-import json
 import re
 import sys
-from dataclasses import dataclass
+from collections.abc import Collection
 from functools import cache
 from pathlib import Path
 from typing import Any
 
-from decentralized.former_names import MOVED_APART
 from decentralized.utils.args import Config
-from docs.tools import ROOT
 from docs.tools.command_flags import read_train_flags
 from docs.tools.command_pages import group_flags
 from docs.tools.markdown_text import (
@@ -35,8 +32,7 @@ from docs.tools.markdown_text import (
 
 Function = ast.FunctionDef
 LONGEST_SIGNATURE = 88  # characters; a longer signature has a line for each argument
-IMPORT = re.compile(r"^from (decentralized[\w.]*) import (\w+(?:, \w+)*)", re.MULTILINE)
-# The objects of python.md, by their headings there. All others are building blocks.
+# The objects of python.md, by their headings there.
 MAIN_OBJECTS = {
     "dl.train": "decentralized.train",
     "dl.experiment": "decentralized.experiment",
@@ -46,12 +42,33 @@ MAIN_OBJECTS = {
     "Experiment": "decentralized.Experiment",
     "Worker": "decentralized.api.run_object.Worker",
     "Model": "decentralized.training.prediction.model_object.Model",
-    "UsageError": "decentralized.utils.errors.UsageError",
+}
+# The further names that the manual shows, each with the members that it shows.
+BUILDING_BLOCKS = {
+    "decentralized.attribution.harm.find_harmful_samples": "",
+    "decentralized.communication.linear_round.Line": "__init__",
+    "decentralized.data.core.arrays.Arrays": (
+        "inputs_n targets_n test_inputs_m test_targets_m task sources owners vocabulary"
+    ),
+    "decentralized.data.dataset_loader.load_dataset": "",
+    "decentralized.data.tasks.classification.Classification": "__init__",
+    "decentralized.data.tasks.language.Language": "__init__",
+    "decentralized.data.tasks.multilabel.Multilabel": "__init__",
+    "decentralized.data.tasks.regression.Regression": "of",
+    "decentralized.training.measuring.observers.Observer": "begin round evaluation",
+    "decentralized.training.predict.open_model": "",
+    "decentralized.training.protocols.gossip.Gossip": "rows_alone states mixing after",
+    "decentralized.training.setup.build.build": "",
+    "decentralized.training.setup.privacy.epsilon": "",
+    "decentralized.training.trainer.train": "",
+    "decentralized.utils.config.pruning_flags.PruningConfig": "",
+    "decentralized.utils.errors.UsageError": "",
+    "decentralized.utils.registry.DATASETS": "",
 }
 
 MAIN_INTRODUCTION = """\
 This page lists the functions and classes that most programs need. The [manual](../manual/api.md) shows them at work.
-The [building blocks](building-blocks.md) are for programs that add an algorithm, a data set or a scoring method.
+The [building blocks](building-blocks.md) are for programs that add an algorithm, a data set or a callback.
 
 ```python
 import decentralized as dl
@@ -70,46 +87,29 @@ The defaults are those of the flags, with two exceptions. `plots` is `False`. `r
 RUN_KEYWORDS = "The methods that have `**flags` take the [flags of the command `prune`](prune.md) as keywords."
 
 BLOCKS_INTRODUCTION = """\
-This page lists the functions, classes and registries below the [Python API](python.md), by the module that you import
-them from. You need them to [try your own ideas](../manual/own-ideas.md) or to
-[extend the project](../development/extending.md). A *registry* holds the names that a flag accepts.
+This page lists the names that the manual uses beside the [Python API](python.md), by the module that you import them
+from. A class has only the members that the manual shows. Its other members, and all other modules, may change in any
+version.
 
-The name of a tensor ends with a letter for each of its dimensions. For example, `rows_ND` has N rows and D columns.
-
-Later versions keep everything that `tests/released/api.json` lists. Other members of these classes may change."""
-
-
-@dataclass(frozen=True)
-class Entry:
-    """A function, a class or a registry, with the module that programs import it from."""
-
-    module: str
-    name: str
-    value: Any
+The name of a tensor ends with a letter for each of its dimensions. For example, `rows_ND` has N rows and D columns."""
 
 
 def write_python_pages() -> dict[str, str]:
     """Return the text of each page by the name of its file."""
-    main_entries = {heading: load_entry(path) for heading, path in MAIN_OBJECTS.items()}
-    entries = list_entries()
-    classes = [entry.value for entry in entries if isinstance(entry.value, type)]
-
     main_blocks = [MAIN_INTRODUCTION]
-    for heading, entry in main_entries.items():
-        main_blocks += [f"## {heading}", *describe_entry(entry, "###", classes)]
+    for heading, path in MAIN_OBJECTS.items():
+        main_blocks += [f"## {heading}", *describe_object(path, "###")]
         if heading == "dl.train":
             main_blocks += [KEYWORDS, format_keywords()]
         if heading == "Run":
             main_blocks += ["### Keywords of the methods", RUN_KEYWORDS]
 
-    main_objects = {id(entry.value) for entry in main_entries.values()}
     other_blocks = [BLOCKS_INTRODUCTION]
-    for entry in entries:
-        if id(entry.value) in main_objects:
-            continue
-        if f"## {entry.module}" not in other_blocks:
-            other_blocks.append(f"## {entry.module}")
-        other_blocks += [f"### {entry.name}", *describe_entry(entry, "####", classes)]
+    for path, members in BUILDING_BLOCKS.items():
+        module_name, _, name = path.rpartition(".")
+        if f"## {module_name}" not in other_blocks:
+            other_blocks.append(f"## {module_name}")
+        other_blocks += [f"### {name}", *describe_object(path, "####", members.split())]
 
     return {
         "python.md": format_page("Python API", main_blocks),
@@ -125,42 +125,7 @@ def format_keywords() -> str:
     return format_table(["subject", "keywords"], rows)
 
 
-# ---- what belongs to the API ----------------------------------------------------------------------------------------
-
-
-def load_entry(path: str) -> Entry:
-    """Import what a dotted path names. The path may be a former one."""
-    module_name, _, name = path.rpartition(".")
-    module = importlib.import_module(module_name)
-    return Entry(module.__name__, name, getattr(module, name))
-
-
-def list_entries() -> list[Entry]:
-    """List each object of the API once: as the manual imports it, or else under the name that it has today."""
-    released = json.loads((ROOT / "tests" / "released" / "api.json").read_text(encoding="utf-8"))
-    paths = [name for name in released if "." in name and " " not in name]  # the other names are commands
-    entries = {}
-    for entry in map(load_entry, paths):
-        entries[id(entry.value)] = find_origin(entry)
-    for page in sorted(ROOT.glob("docs/manual/*.md")):
-        for module, names in IMPORT.findall(page.read_text(encoding="utf-8")):
-            for name in names.split(", "):
-                entry = load_entry(f"{module}.{name}")
-                entries[id(entry.value)] = entry
-    return sorted(entries.values(), key=lambda entry: (entry.module, entry.name.lower()))
-
-
-def find_origin(entry: Entry) -> Entry:
-    """Return an object under the module and the name with which the source defines it."""
-    if callable(entry.value):
-        return Entry(entry.value.__module__, entry.value.__name__, entry.value)
-    later_places = MOVED_APART.get(entry.module.removeprefix("decentralized."), "").split()
-    # The registry comes first, since other modules give its tables further names.
-    for module_name in ("decentralized.utils.registry", entry.module, *map("decentralized.{}".format, later_places)):
-        for name, value in vars(importlib.import_module(module_name)).items():
-            if value is entry.value:
-                return Entry(module_name, name, value)
-    return entry
+# ---- the source ------------------------------------------------------------------------------------------------------
 
 
 @cache
@@ -187,64 +152,67 @@ def find_comment(node: ast.stmt, lines: list[str]) -> str:
 # ---- functions, classes and registries ------------------------------------------------------------------------------
 
 
-def describe_entry(entry: Entry, level: str, classes: list[type]) -> list[str]:
-    """Return the blocks on an object. ``level``: of the headings of its members. ``classes``: all that are listed."""
-    origin = find_origin(entry)
-    definitions, lines = read_source(origin.module)
-    node = definitions[origin.name]
-    if isinstance(node, ast.ClassDef):
-        return describe_class(entry.value, level, classes)
-    if isinstance(node, Function):
-        is_command = any(ast.unparse(decorator) == "command" for decorator in node.decorator_list)
-        if is_command:  # the decorator changes the signature
-            signature = f"{entry.name}(argv: Sequence[object] | str | None = None) -> int"
-        else:
-            signature = format_signature(entry.name, node)
-        return [fence(signature, "python"), *format_text(ast.get_docstring(node))]
+def describe_object(path: str, level: str, members: Collection[str] | None = None) -> list[str]:
+    """Return the blocks on what a dotted path names. ``level`` and ``members``: see :func:`describe_class`."""
+    module_name, _, name = path.rpartition(".")
+    value: Any = getattr(importlib.import_module(module_name), name)
+    if isinstance(value, type):
+        return describe_class(value, level, members)
+    if callable(value):
+        function = read_source(value.__module__)[0][value.__name__]
+        assert isinstance(function, Function)
+        return [fence(format_signature(name, function), "python"), *format_text(ast.get_docstring(function))]
 
-    names = f"*Names:* {quote_all(entry.value)}." if entry.value else "This registry starts empty."
-    comment = make_sentence(format_line(find_comment(node, lines)))
-    return [wrap(text) for text in (comment, names) if text]
+    definitions, lines = read_source(module_name)
+    comment = make_sentence(format_line(find_comment(definitions[name], lines)))
+    return [wrap(comment), wrap(f"*Names:* {quote_all(value)}.")]
 
 
-def describe_class(kind: type, level: str, classes: list[type]) -> list[str]:
-    """Return the blocks on a class, with the members that it inherits from classes that have no entry."""
+def describe_class(kind: type, level: str, members: Collection[str] | None) -> list[str]:
+    """Return the blocks on a class, also on the members that it inherits from classes of the project.
+
+    ``level``: of the headings of its methods. ``members``: those that are shown, or None for all public ones."""
     node = read_source(kind.__module__)[0][kind.__name__]
     assert isinstance(node, ast.ClassDef)
-    listed_bases = [base for base in kind.__mro__[1:] if base in classes]
     methods: dict[str, Function] = {}
     attributes: dict[str, str] = {}
     for base in reversed(kind.__mro__):
-        is_listed_elsewhere = any(issubclass(listed, base) for listed in listed_bases)
-        is_group_of_flags = issubclass(kind, Config) and base is not kind
-        if not base.__module__.startswith("decentralized.") or is_listed_elsewhere or is_group_of_flags:
+        if not base.__module__.startswith("decentralized."):
             continue
         definitions, lines = read_source(base.__module__)
         base_node = definitions.get(base.__name__)  # a class that a function has made has no source
         for member in getattr(base_node, "body", []):
             name = find_defined_name(member)
-            if name is None or (name.startswith("_") and name not in ("__init__", "__call__")):
+            if name is None or not is_shown(name, members):
                 continue
-            if isinstance(member, Function):
-                if not is_setter(member):
-                    methods[name] = member
-            elif not issubclass(kind, Config):
+            if not isinstance(member, Function):
                 attributes[name] = format_attribute(member, lines)
+            elif not is_setter(member):
+                methods[name] = member
+    if missing := set(members or ()) - methods.keys() - attributes.keys():
+        raise LookupError(f"{kind.__name__} has no {', '.join(sorted(missing))}, which BUILDING_BLOCKS lists.")
 
     constructor = methods.pop("__init__", None)
     blocks = [fence(format_class(kind, node, constructor, list(attributes.values())), "python")]
     blocks += format_text(ast.get_docstring(node))
     if constructor is not None:
         blocks += format_text(ast.get_docstring(constructor))
+    if constructor is not None and members is None:
         blocks += describe_set_attributes(constructor)
     if issubclass(kind, Config):
-        command = "train" if kind is Config else "prune"
-        blocks.append(f"Its fields are the [flags of `{command}`]({command}.md).")
+        blocks.append("Its fields are the [flags of `prune`](prune.md). Pass them as keywords.")
     for name, method in methods.items():
         heading = f"{kind.__name__}.{name}".replace("__", r"\_\_")
         blocks += [f"{level} {heading}", fence(format_member(method), "python")]
         blocks += format_text(ast.get_docstring(method))
     return blocks
+
+
+def is_shown(name: str, members: Collection[str] | None) -> bool:
+    """Return whether a member is among those that are listed, or public where none are."""
+    if members is not None:
+        return name in members
+    return not name.startswith("_") or name in ("__init__", "__call__")
 
 
 def describe_set_attributes(constructor: Function) -> list[str]:

@@ -15,15 +15,17 @@ from unittest import mock
 
 import pytest
 
+from decentralized.api.run_object import Run
 from decentralized.commands import COMMANDS
 from decentralized.utils import registry
 from decentralized.utils.args import Config
 from docs.tools.command_flags import Command, read_flags
 from docs.tools.command_pages import describe_conditions, format_flags
 from docs.tools.markdown_text import format_table, format_text
+from docs.tools.python_pages import BUILDING_BLOCKS
 from docs.tools.write_reference import FOLDER, write_pages
 from tests import ROOT
-from tests.project.released_api import parser_of
+from tests.project.parsers import find_parser
 
 
 @pytest.fixture(scope="module")
@@ -76,14 +78,14 @@ def test_no_flag_is_missing(name, pages):
     """The parsers are found in another way than by the generator: as a user starts the command."""
     page, anchor = re.search(rf"\[`{name}`\]\(([\w.]+)#?(\w*)\)", pages["commands.md"]).groups()
     text = find_section(pages[page], anchor) if anchor else pages[page]
-    parser = parser_of(f"decentralized {name}")
+    parser = find_parser(name)
     assert len(parser._actions) > 1
     assert not list_missing_flags(parser, text, pages)
 
 
 def test_a_missing_flag_is_noticed(pages):
     without_row = re.sub(r"\| `--offline`.*\n", "", pages["peers.md"])
-    assert set(list_missing_flags(parser_of("decentralized peers"), without_row, pages)) == {"--offline"}
+    assert set(list_missing_flags(find_parser("peers"), without_row, pages)) == {"--offline"}
 
 
 def test_a_row_has_default_choices_and_condition(pages):
@@ -102,11 +104,18 @@ def test_every_keyword_of_train_is_listed(pages):
     assert not [field.name for field in dataclasses.fields(Config) if f"`{field.name}`" not in keywords]
 
 
-def test_every_released_member_of_a_run_is_listed(pages):
-    released = json.loads((ROOT / "tests/released/api.json").read_text())["decentralized.Run"]
+def test_every_member_of_a_run_is_listed(pages):
     section = find_section(pages["python.md"], "Run")
-    names = [*released.keys() - {"()", "has"}, *released["has"]]
-    assert not [name for name in names if f"### Run.{name}\n" not in section and f"`{name}`" not in section]
+    names = [name for name in vars(Run) if not name.startswith("_")]
+    assert not [name for name in names if f"### Run.{name}\n" not in section]
+    assert "`folder`" in section and "`verdict`" in section
+
+
+def test_every_name_that_the_manual_imports_is_a_building_block():
+    text = "".join(page.read_text() for page in [ROOT / "README.md", *ROOT.glob("docs/manual/*.md")])
+    imports = re.findall(r"^from (decentralized[\w.]*) import (\w+(?:, \w+)*)", text, re.MULTILINE)
+    paths = {f"{module}.{name}" for module, names in imports for name in names.split(", ")}
+    assert paths and paths <= BUILDING_BLOCKS.keys()
 
 
 def test_a_stated_default_replaces_that_of_the_machine():
