@@ -13,7 +13,6 @@ from pathlib import Path
 
 import pytest
 
-from decentralized.former_names import find_present_name
 from decentralized.utils.registry import OWN_SELECTION, list_selections
 from decentralized.utils.stored.folder_reader import RunFolder
 from tests import ROOT
@@ -29,7 +28,7 @@ FOLDERS = """
     training/measuring training/remote training training/scoring
     visualization/drawing visualization/reading visualization/plots visualization/report visualization
     training/labels training/labels/refit training/labels/returned
-    pruning/rules pruning/stage2 pruning/choosing pruning/outputs pruning pruning/jobs pruning/experiment pruning/former
+    pruning/rules pruning/stage2 pruning/choosing pruning/outputs pruning pruning/jobs pruning/experiment
     valuation homogeneous/report homogeneous ledger/signing ledger/checking ledger/payment ledger
     federated federated/app
     peers/links peers/exchange peers/agreement peers/learning peers/private peers/pruning peers
@@ -49,12 +48,12 @@ APPLICATIONS = ("valuation", "homogeneous", "ledger", "federated", "peers")  # t
 LAYER_OF_FILE = {  # files that lie where readers look for them, and count as part of another folder
     "main.py": "decentralized", "main_pruned.py": "decentralized", "utils/args.py": "utils/config",
     "utils/influence.py": "attribution", "visualization/plot_utils.py": "visualization/plots",
-    "pruning/choosing/selections.py": "training/scoring",  # the released Stage1.selection asks it
+    "pruning/choosing/selections.py": "training/scoring",  # Stage1.selection asks it
     "pruning/choosing/kept_samples.py": "pruning/stage2",
-    "pruning/legacy.py": "training/scoring",
+    "decentralized/module_finder.py": "utils",  # python -m needs it before any package
 }  # fmt: skip
 # Of these names the folder says which file is meant.
-MAY_REPEAT = {"__init__", "__main__", "legacy", "args", "commands", "demo", "server", "plots", "page", "influence"}
+MAY_REPEAT = {"__init__", "__main__", "args", "commands", "demo", "server", "plots", "page", "influence", "upgrade"}
 
 FILES = sorted(path for package in PACKAGES for path in (ROOT / package).rglob("*.py") if not path.is_symlink())
 FILES += [ROOT / "main.py", ROOT / "main_pruned.py"]
@@ -105,8 +104,6 @@ def imports(path: Path, at_start: bool = False, types: bool = False) -> set[str]
     ``types``: what is imported for types alone counts too."""
     if path == REGISTRY:  # names modules of all packages for the command line, and imports none
         return {"utils.errors"}
-    if path.stem == "former_names":  # names modules, too
-        return set()
     tree, found = tree_of(path), set()
     skipped = set() if types else for_types_only(tree)
     if path.stem == "plot_utils":  # its last block runs only under python -m, and starts the command
@@ -129,7 +126,7 @@ def imports(path: Path, at_start: bool = False, types: bool = False) -> set[str]
             module = node.value.partition(":")[0].removeprefix("decentralized.")  # registries say 'module:name'
             if module in MODULES and "." in module:
                 found.add(module)
-    found = {name.removeprefix("decentralized.") for name in found - {"decentralized"} if "former_names" not in name}
+    found = {name.removeprefix("decentralized.") for name in found - {"decentralized"}}
     return {name for name in found if name.split(".")[0] in (*PACKAGES, *MODULES, "tests")}
 
 
@@ -147,15 +144,14 @@ def may_import(user: Path, used: Path) -> bool:
 
 
 def test_imports_flow_one_way():
-    """Also in functions and for types. Nothing sees the tests, and nothing uses a former name."""
+    """Also in functions and for types. Nothing sees the tests."""
     wrong = []
     for path in FILES:
         if path == ROOT / "decentralized" / "__init__.py":  # runs before every other file
             continue
         user = path.relative_to(ROOT)
         for name in sorted(imports(path, types=True)):
-            is_former = find_present_name(name) != f"decentralized.{name}" and name.rpartition(".")[0] not in MODULES
-            if name.startswith("tests") or is_former or (name in MODULES and not may_import(user, MODULES[name])):
+            if name.startswith("tests") or (name in MODULES and not may_import(user, MODULES[name])):
                 wrong.append(f"{user} imports {name}")
     assert not wrong, "\n".join(wrong)
 
@@ -180,8 +176,12 @@ def test_a_name_means_one_file():
     assert not {stem for stem, count in stems.items() if count > 1} - MAY_REPEAT
 
 
-def test_no_former_name_hides_a_file():
-    assert not [name for name in MODULES if find_present_name(name) not in (name, f"decentralized.{name}")]
+def test_the_code_has_one_behaviour():
+    """Older files are upgraded where they are opened (docs/development/formats.md)."""
+    paths = [path for package in PACKAGES for path in (ROOT / package).rglob("*") if path.suffix in (".py", ".txt")]
+    names = [path.relative_to(ROOT).as_posix() for path in paths]
+    assert not [name for name in names if re.search(r"/(legacy\.py|former)", name)]
+    assert not [path.relative_to(ROOT) for path in FILES if "rules.has_" in path.read_text()]
 
 
 def test_tests_lie_in_the_folders_of_their_subjects():
@@ -192,8 +192,8 @@ def test_tests_lie_in_the_folders_of_their_subjects():
 def test_the_settings_name_the_folders_and_files_that_are_there():
     settings = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]
     packages = [name for name, path in MODULES.items() if path.stem == "__init__"]
-    shipped = {find_present_name(name) for name in packages if not name.startswith(("benchmarks", "federated"))}
-    assert set(settings["setuptools"]["packages"]) == shipped
+    shipped = {name for name in packages if not name.startswith(("benchmarks", "federated"))}
+    assert {name.removeprefix("decentralized.") for name in settings["setuptools"]["packages"]} == shipped
 
 
 def test_mypy_checks_the_source_and_exempts_only_files_that_exist():

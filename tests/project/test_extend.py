@@ -3,6 +3,7 @@ of the project."""
 
 from __future__ import annotations
 
+import contextlib
 import difflib
 import json
 import os
@@ -11,9 +12,13 @@ import shutil
 import subprocess
 import sys
 from pathlib import Path
+from unittest import mock
 
 import pytest
+import torch
 
+from decentralized.utils import registry
+from decentralized.utils.args import Config
 from tests import ROOT
 
 PACKAGES = "decentralized attribution communication utils networks data workers training pruning visualization".split()
@@ -262,3 +267,50 @@ def test_pruning_knows_them(extended):
     assert "stage 1" in shown and (folder / "stage2_toy_0.8" / "summary.json").is_file()
     audit = json.loads((folder / "audit.json").read_text())
     assert list(audit["methods"])[:1] == ["cascade"] and "toy" in audit["methods"]  # a new one is compared too
+
+
+def test_registered_functions_get_their_flags():
+    """Each takes all that it is offered."""
+    from decentralized.communication.mixing_weights import metropolis_hastings
+    from decentralized.data.core.arrays import Arrays
+    from decentralized.data.tasks.classification import Classification
+    from decentralized.networks import load_model
+    from decentralized.training.setup.build import build
+    from decentralized.workers.optimizers import SGD
+
+    given = {}
+
+    def data(path, options):
+        given["data"] = options.image_size, options.download, options.progress, options.history, options.horizon
+        pictures, labels = torch.arange(6400).to(torch.uint8).view(100, 1, 8, 8), torch.arange(100) % 2
+        return Arrays(pictures, labels, pictures, labels, Classification(("a", "b")))
+
+    def network(outputs, shape):
+        given["network"] = outputs, shape
+        return load_model("mlp", outputs, shape)
+
+    def shards(labels_n, num_workers, seed, alpha, min_shard, self_balancing, node_datasize, sizes, shards_per_worker,
+               owner_n):  # fmt: skip
+        given["shards"] = alpha, min_shard, self_balancing, node_datasize, sizes, shards_per_worker, owner_n
+        return [torch.arange(k, len(labels_n), num_workers).numpy() for k in range(num_workers)]
+
+    def graph(num_workers, seed, path, neighbors, base_neighbors, torus, branches, positions_NX, **_):
+        given["graph"] = path, neighbors, base_neighbors, torus, branches, positions_NX
+        return (metropolis_hastings(torch.ones(num_workers, num_workers).numpy()),)
+
+    def optimizer(momentum, weight_decay, beta2, eps):
+        given["optimizer"] = momentum, weight_decay, beta2, eps
+        return SGD(momentum, weight_decay)
+
+    own = {"DATASETS": data, "NETWORKS": network, "PARTITIONS": shards, "TOPOLOGIES": graph, "OPTIMIZERS": optimizer}
+    with contextlib.ExitStack() as registered:
+        for name, function in own.items():
+            registered.enter_context(mock.patch.dict(getattr(registry, name), own=function))
+        build(Config(dataset_name="own", model="own", partition="own", mode="own", optimizer="own", num_workers=4))
+    assert given == {
+        "data": (None, False, True, 14, 3),
+        "network": (2, (1, 8, 8)),
+        "shards": (0.8, 10, False, None, (), 2, None),
+        "graph": (None, 3, 1, (), 2, None),
+        "optimizer": (0.9, 5e-4, 0.999, 1e-8),
+    }

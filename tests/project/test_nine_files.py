@@ -64,8 +64,8 @@ def test_an_editor_finds_what_the_files_import():
 
 def test_flags_keep_their_order():
     """The names of runs follow it."""
-    orders = (ROOT / "tests" / "released" / "field_order.txt").read_text().splitlines()
-    for config_class, order in zip((Config, PruningConfig), map(str.split, orders), strict=True):
+    order = (ROOT / "tests" / "released" / "field_order.txt").read_text().split()
+    for config_class in Config, PruningConfig:
         assert [field.name for field in dataclasses.fields(config_class) if field.name in order] == order
 
 

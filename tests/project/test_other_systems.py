@@ -43,7 +43,7 @@ def run(program: str, folder: Path) -> str:
 def test_the_digits_are_trained_resumed_scored_and_replaced(tmp_path):
     output = run("""
 from decentralized import main, main_pruned
-from decentralized.training import checkpoint
+from decentralized.training.storage import checkpoint
 checkpoint.delete_before = lambda *_: None  # as a kill before the summary leaves them
 words = ["--model", "mlp", "--num_workers", "4", "--max_train", "300", "--epochs", "2", "--checkpoint_every", "2",
          "--results_dir", str(folder), "--run_name", "run", "--quiet"]
