@@ -52,6 +52,7 @@ nav:
       - docs/manual/tutorial.md
       - docs/manual/troubleshooting.md
       - docs/manual/glossary.md
+      - CHANGELOG.md
   - Train and predict:
       - docs/manual/runs.md
       - docs/manual/comparing.md

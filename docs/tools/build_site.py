@@ -18,7 +18,8 @@ from pathlib import Path
 from docs.tools import ROOT
 
 PAGES = (
-    "README.md", "CONTRIBUTING.md", "SECURITY.md", "docs/**/*.md", "examples/*/README.md", "ledger/contracts/README.md",
+    "README.md", "CHANGELOG.md", "CONTRIBUTING.md", "SECURITY.md", "docs/**/*.md", "examples/*/README.md",
+    "ledger/contracts/README.md",
 )  # fmt: skip
 THEME = "docs/theme"
 COPY = "build/pages"  # docs_dir of mkdocs.yml

@@ -16,7 +16,8 @@ from tests import ROOT
 DOCS = sorted(path.relative_to(ROOT).as_posix() for path in ROOT.glob("docs/**/*.md"))
 EXAMPLES = sorted(path.relative_to(ROOT).as_posix() for path in ROOT.glob("examples/*/README.md"))
 PAGES = ["README.md", "CONTRIBUTING.md", *DOCS, *EXAMPLES, "examples/tutorial.ipynb", "ledger/contracts/README.md"]
-PAGES.append("SECURITY.md")
+PAGES += ["SECURITY.md", "CHANGELOG.md"]
+OF_TODAY = [page for page in PAGES if page != "CHANGELOG.md"]  # it also names what is gone
 # Folders of the repository. A run writes others, such as results/, which the pages name too.
 FOLDERS = {path.parent.name for path in ROOT.glob("*/__init__.py")} | {"docs", "examples", "requirements"}
 BLOCK = re.compile(r"^```.*?^```", re.DOTALL | re.MULTILINE)
@@ -56,9 +57,11 @@ def list_files() -> list[Path]:
 
 
 def is_defined(dotted: str) -> bool:
-    """Return whether this is a module as it is called today, or a name at the top of one. Nothing is imported."""
+    """Return whether this is a module, or a name at the top of one. Nothing is imported."""
     parts = dotted.split(".")
     path = ROOT
+    if ROOT.joinpath(*parts).with_suffix(".py").is_file():  # its folder may have no __init__.py
+        return True
     if parts[0] == "decentralized" and parts[1:] and parts[1] in (*FOLDERS, "main", "main_pruned"):
         parts.pop(0)
     while parts and (path / parts[0] / "__init__.py").is_file():
@@ -90,7 +93,7 @@ def test_links_lead_to_files_and_their_headings(page):
     assert not broken
 
 
-@pytest.mark.parametrize("page", PAGES)
+@pytest.mark.parametrize("page", OF_TODAY)
 def test_paths_exist(page):
     """A path begins at the top of the repository. A source file without a folder is one of that name anywhere."""
     names = {path.name for path in list_files()}
@@ -110,9 +113,8 @@ def test_paths_exist(page):
     assert not missing
 
 
-@pytest.mark.parametrize("page", PAGES)
-def test_modules_have_the_names_of_today(page):
-    """Former names still work (decentralized/former_names.py), so running the examples does not show them."""
+@pytest.mark.parametrize("page", OF_TODAY)
+def test_modules_exist(page):
     dotted = rf"(?<![\w./-])(?:{'|'.join(sorted(FOLDERS))})(?:\.\w+)+"
     named = {name for text in find_quoted(page) for name in re.findall(dotted, text)}
     named |= set(re.findall(rf"(?:-m|from|import)\s+({dotted})", read(page)))
@@ -120,7 +122,7 @@ def test_modules_have_the_names_of_today(page):
     assert not [name for name in sorted(named) if not name.endswith(files) and not is_defined(name)]
 
 
-@pytest.mark.parametrize("page", PAGES)
+@pytest.mark.parametrize("page", OF_TODAY)
 def test_examples_import_from_the_package(page):
     assert not re.findall(rf"\bfrom (?:{'|'.join(sorted(FOLDERS - {'decentralized'}))})[\w.]* import \w+", read(page))
 
