@@ -48,7 +48,7 @@ from decentralized.peers.private.private_pool import OwnerPool, Persons, Private
 from decentralized.peers.private.private_samples import PrivateSamples, SampleForm, describe_form, read_private_samples
 from decentralized.peers.private.public_job import apply_scaling, build_public_job, make_row, write_public_model
 from decentralized.peers.team_file import Team, configure_owner, describe_team, get_privacy
-from decentralized.peers.upgrade import mention_older_version
+from decentralized.peers.upgrade import list_private_notes, mention_older_version
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.measuring.final_result import add_simple_models
 from decentralized.utils.args import Config
@@ -185,6 +185,8 @@ def run_private_owner(
             say("this run has finished, so its results are shown again; the command 'next' makes a new run's team file")
         elif not is_charged:
             say(f"          {describe_next_run(budget, epsilon)}")
+        for note in list_private_notes(team):
+            say(note)
 
         path = choices.dataset_path or state.dataset_path or None
         samples = read_samples(team, config, form, path, derive_coin_secret(key, state.nonce))

@@ -3,7 +3,7 @@
 A team file is never rewritten, because its digest names the run. Every team opens. Whether it goes on depends on its
 journal: the owners cannot replay it alone, so they go on only where this version makes the same exchanges.
 
-    private, any format     goes on; a new run would spend budget again
+    private, any format     goes on if its data and its network are the same; a new run would spend budget again
     format 18               goes on
     format 17               goes on, unless it has --amp
     formats 8 to 16         refused
@@ -77,6 +77,13 @@ def list_share_notes(team_format: int) -> list[str]:
     if team_format >= FIRST_ALIKE:
         return []
     return [f"the team is of format {team_format}, whose version may have kept other samples for this share"]
+
+
+def list_private_notes(team: Team) -> list[str]:
+    """Return the note that the remaining sums of a private run are of features which this version computes."""
+    if team.terms.format >= FIRST_ALIKE or team.terms.config.get("dataset_name") == "table":
+        return []
+    return [f"the team is of format {team.terms.format}: this version may round features differently"]
 
 
 def sums_verdict_guards(team_format: int) -> bool:

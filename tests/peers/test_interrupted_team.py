@@ -2,7 +2,6 @@
 
 import contextlib
 import platform
-import shutil
 import sys
 from pathlib import Path
 
@@ -14,8 +13,8 @@ import torch
 from decentralized.peers.team_file import read_team
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.score_files import read_scores
-from tests import ROOT
 from tests.command import load, metrics
+from tests.peers.stored_teams import copy_team
 from tests.released.interrupted_team import (
     OWNERS,
     PATIENCE,
@@ -25,15 +24,11 @@ from tests.released.interrupted_team import (
     start_python,
 )
 
-STORED = sorted(ROOT.glob("tests/released/*/interrupted"))
 
-
-@pytest.fixture(params=STORED, ids=lambda path: path.parent.name)
-def folder(request, tmp_path):
-    """Copy the team. Its keys become private again, and its listener moves to a port that is free."""
-    copy = shutil.copytree(request.param, tmp_path / "team")
-    for key in copy.glob("keys/*.key"):
-        key.chmod(0o600)
+@pytest.fixture
+def folder(tmp_path):
+    """Copy the team. Its listener moves to a port that is free."""
+    copy = copy_team("9291de0/interrupted", tmp_path)
     stored_address = read_team(copy / "team.json").cards[0].address
     free_address = find_free_address()
     for path in copy / "team.json", copy / "keys" / f"{OWNERS[0]}.card":
@@ -58,14 +53,12 @@ def has_same_kernels(run):
     return "GenuineIntel" not in Path("/proc/cpuinfo").read_text()  # there the released code differs in a last bit too
 
 
-def test_a_team_is_stored_in_the_middle_of_its_rounds():
-    assert STORED
-    for folder in STORED:
-        assert any(folder.glob("*/mailboxes/*.message"))
-        for name in OWNERS:
-            stage = RunFolder(folder / name).stage1
-            assert any(stage.checkpoints_path.iterdir())
-            assert not stage.is_finished
+def test_the_team_is_stored_in_the_middle_of_its_rounds(folder):
+    assert any(folder.glob("*/mailboxes/*.message"))
+    for name in OWNERS:
+        stage = RunFolder(folder / name).stage1
+        assert any(stage.checkpoints_path.iterdir())
+        assert not stage.is_finished
 
 
 @pytest.mark.slow

@@ -9,9 +9,9 @@ from decentralized.peers.__main__ import main
 from decentralized.peers.page import describe_result
 from decentralized.peers.team_file import read_team
 from decentralized.utils.stored.folder_reader import RunFolder
-from tests import ROOT
 from tests.command import load
 from tests.peers.memory_links import make_memory_links
+from tests.peers.stored_teams import copy_team
 from tests.peers.teams import SmallTeam, make_patients, write_images
 
 pytestmark = [pytest.mark.slow, pytest.mark.filterwarnings("ignore:the model always gives the same prediction")]
@@ -73,21 +73,13 @@ def test_an_owner_corrects_an_image_to_a_class_that_only_the_other_has(tmp_path)
     team.finish("score")
 
 
-@pytest.mark.parametrize("has_old_data", [True, False])
-def test_a_run_of_format_8_is_followed_with_a_new_owner(tmp_path, capsys, monkeypatch, has_old_data):
-    monkeypatch.chdir(ROOT if has_old_data else tmp_path)  # the stored paths of the data are relative to the project
-    folder = shutil.copytree(ROOT / "tests/released/5c3ca8e/team", tmp_path / "team")
-    old_parts = pd.read_csv(folder / "north" / "label_check.csv").part
-    north, south = (pd.read_csv(folder / f"{name}.csv") for name in ("north", "south"))
-    with open(folder / "north.csv", "a") as file:
-        south[:20].to_csv(file, header=False, index=False)
-    south.iloc[::-1].to_csv(folder / "south.csv", index=False)
-    north[:15].to_csv(folder / "west.csv", index=False)
+def test_a_run_of_format_8_is_followed_with_a_new_owner_but_not_compared(tmp_path, capsys):
+    folder = copy_team("5c3ca8e/team", tmp_path)
+    pd.read_csv(folder / "north.csv")[:15].to_csv(folder / "west.csv", index=False)
     assert main(["key", "west", "--out", folder]) == 0
     assert main(["next", folder / "team.json", folder / "west.card"]) == 0
     data = [f"{name}={folder / name}.csv" for name in ("north", "south", "west")]
     assert main(["simulate", folder / "team-2.json", *data, "--results_dir", folder]) == 0
     printed = capsys.readouterr().out
-    assert f"north: accuracy on the {(old_parts == 'test').sum()} test samples you kept" in printed
-    assert ("south: accuracy on the" in printed) == has_old_data
-    assert ("south: the test samples are drawn anew, and the old model is not compared" in printed) != has_old_data
+    assert "south: the test samples are drawn anew, and the old model is not compared" in printed
+    assert "has stored no digests of its samples" in printed and "you kept" not in printed

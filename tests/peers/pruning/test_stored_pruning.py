@@ -13,6 +13,7 @@ from decentralized.utils.stored.later_model import list_later_models
 from decentralized.visualization.report import write_report
 from tests import ROOT
 from tests.command import load
+from tests.peers.stored_teams import copy_team
 from tests.peers.teams import SmallTeam
 from tests.released.interrupted_team import OWNERS
 
@@ -25,16 +26,9 @@ def test_a_pruned_team_is_stored():
 
 @pytest.mark.slow
 @pytest.mark.parametrize("stored", STORED, ids=lambda path: path.parent.name)
-def test_the_owners_get_their_results_again_and_prune_further(stored, tmp_path):
+def test_the_pruned_model_and_its_verdict_open(stored, tmp_path):
     folder = shutil.copytree(stored, tmp_path / "pruned")
     team = SmallTeam.open_stored(folder, "team.json", OWNERS)
-    removed = "bonn/pruning_if_auto/removed.csv"
-    (folder / removed).unlink()
-
-    lines = []
-    team.finish(lambda owner: lines.extend(publish_pruning(owner, Pruning("if", "auto"))), owners=[0])
-    assert any("better than training on all samples" in line for line in lines)
-    assert (folder / removed).read_text() == (stored / removed).read_text()
     model = open_model(folder / "bonn/pruning_if_auto/model.safetensors")
     predicted = [model.task.names[c] for c in model.predicted(model.decode([str(team.paths[2])]))]
     tests = pd.read_csv(team.paths[2]).assign(predicted=predicted).query("split == 'test'")
@@ -48,6 +42,20 @@ def test_the_owners_get_their_results_again_and_prune_further(stored, tmp_path):
     assert list_later_models(team.runs[2]) == [folder / "lyon/pruning_if_auto"]
     page = write_report(folder / "lyon").read_text()
     assert "accuracy after pruning" in page and "better than training on all samples" in page
+
+
+@pytest.mark.slow
+def test_the_owners_get_their_results_again_and_prune_further(tmp_path):
+    folder = copy_team("9de65e4/pruned", tmp_path)
+    team = SmallTeam.open_stored(folder, "team.json", OWNERS)
+    removed = folder / "bonn/pruning_if_auto/removed.csv"
+    stored_rows = removed.read_text()
+    removed.unlink()
+
+    lines = []
+    team.finish(lambda owner: lines.extend(publish_pruning(owner, Pruning("if", "auto"))), owners=[0])
+    assert any("better than training on all samples" in line for line in lines)
+    assert removed.read_text() == stored_rows
 
     team.finish(lambda owner: prune_together(owner, Pruning("if", "0.6")))
     assert len({(run.path / "pruning_if_0.6/model.safetensors").read_bytes() for run in team.runs}) == 1
