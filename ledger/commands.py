@@ -101,14 +101,16 @@ def show(arguments: argparse.Namespace) -> int:
 
 def decide(arguments: argparse.Namespace) -> int:
     """``judge``"""
+    checked = verify(Path(arguments.ledger))
     if arguments.deadline_passed and not Path(arguments.opening).exists():
+        if checked.is_older:
+            job_of(checked, arguments.dataset_path)  # where this cannot be judged, the worker could not open it either
         print(
             f"{arguments.opening} does not exist and the deadline has passed: the worker that should have written it "
             "is convicted"
         )
         return WRONG
     opening = read_opening(Path(arguments.opening))
-    checked = verify(Path(arguments.ledger))
     print(judge_opening(checked, job_of(checked, arguments.dataset_path), opening))
     return 0
 

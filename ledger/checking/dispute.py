@@ -3,7 +3,7 @@
 Rounds are chained, so two ledgers that agree on a round agree on all before it: the first round that differs is found
 by bisection, with log2 T comparisons of one hash each, and computed again from the last state before it. Before that a
 round on which both agree is: it tells whether this machine comes to the run's bits at all. Where it does not, the
-verdict is 'cannot judge', and never 'convicted'.
+verdict is 'cannot judge', and never 'convicted'. So it is for the ledgers of an older version.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ import math
 from dataclasses import dataclass
 from typing import Literal
 
-from decentralized.ledger.checking.replay import CannotJudge, Replay
+from decentralized.ledger.checking.replay import CannotJudge, Replay, decline_older, spare_older
 from decentralized.ledger.checking.verify import Checked, Wrong, two_heads
 from decentralized.training.core.prepared_job import Job
 from decentralized.utils.errors import UsageError
@@ -50,6 +50,16 @@ def first_difference(mine: list[str], theirs: list[str]) -> tuple[int | None, in
 def judge(mine: Checked, theirs: Checked, job: Job) -> Judgement:
     """Whose ledger is wrong in the first round in which they differ. Raises :class:`UsageError` where they are not of
     one run."""
+    with spare_older(mine):
+        found = compare_ledgers(mine, theirs, job)
+    if found.verdict == "convicted" and mine.is_older:
+        why = str(decline_older("this version does not reproduce its records"))
+        return Judgement("cannot judge", found.round, found.comparisons, {}, why)
+    return found
+
+
+def compare_ledgers(mine: Checked, theirs: Checked, job: Job) -> Judgement:
+    """Judge two ledgers as those of a run of this version."""
     if mine.config["identity"]["digest"] != theirs.config["identity"]["digest"]:
         raise UsageError(
             f"{mine.folder} and {theirs.folder} are ledgers of different runs: compare two ledgers of the same run."

@@ -16,7 +16,7 @@ from typing import Any
 
 from torch import Tensor
 
-from decentralized.ledger.checking.replay import CannotJudge, Replay
+from decentralized.ledger.checking.replay import CannotJudge, Replay, spare_older
 from decentralized.ledger.checking.verify import Checked, Wrong
 from decentralized.ledger.signing import merkle, state_digests as state
 from decentralized.ledger.signing.keys import Keys
@@ -85,6 +85,12 @@ def judge_opening(checked: Checked, job: Job, opening: Opening) -> str:
     had committed to, by one that is missing, by its steps; :class:`CannotJudge` where this machine does not come to the
     bits of other rounds; :class:`UsageError` where the worker did not sign the opening. ``job``: of the run; of the
     worker's samples only those of the opening are used."""
+    with spare_older(checked):
+        return recompute_opening(checked, job, opening)
+
+
+def recompute_opening(checked: Checked, job: Job, opening: Opening) -> str:
+    """Judge an opening as that of a run of this version."""
     k, r, store = opening["worker"], opening["round"], Store(checked.folder / "store")
     before, replay = _round_before(checked, job, r), Replay(checked, job)
     if k >= checked.workers:

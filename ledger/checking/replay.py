@@ -4,7 +4,8 @@ A run is a pure function of its configuration, so from a state that is in the st
 computed again, to the bit, by anybody who has the data, and compared with what was signed. The first round that differs
 tells who: a row that was sent and is not what its worker's state and samples give convicts that worker; so does a state
 after the round that is not what the received rows give. Whether this machine comes to the same bits at all is told by
-the workers that do agree; where nobody agrees nobody is convicted.
+the workers that do agree; where nobody agrees nobody is convicted. Nor is anybody by the replay of an older version's
+run, which this version may read or train differently.
 
 What replay cannot show: that the samples are good. Bad data, committed honestly, are what audits of influence are for.
 
@@ -13,6 +14,7 @@ Legend: N workers.
 
 from __future__ import annotations
 
+import contextlib
 import dataclasses
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
@@ -28,6 +30,7 @@ from decentralized.ledger.signing.store import Store
 from decentralized.training.core.prepared_job import Execution, Job
 from decentralized.training.protocols import load_protocol
 from decentralized.training.setup.build import build
+from decentralized.training.storage.same_run import find_difference
 from decentralized.utils.args import Config
 from decentralized.utils.config.from_record import read_recorded, recorded_fields, recorded_files
 from decentralized.utils.errors import UsageError
@@ -57,8 +60,28 @@ class Again:
     senders: dict[int, list[tuple[int, float]]]
 
 
+def decline_older(reason: str) -> CannotJudge:
+    """Return the verdict on an older ledger that this version does not reproduce. It names no worker."""
+    return CannotJudge(
+        f"the ledger is of an older version, and {reason}: cannot judge. Its signatures can still be verified, and the "
+        "version that wrote it can replay it"
+    )
+
+
+@contextlib.contextmanager
+def spare_older(checked: Checked) -> Iterator[None]:
+    """Turn what a recomputation finds wrong in an older ledger into :class:`CannotJudge`."""
+    try:
+        yield
+    except Wrong as error:
+        if checked.is_older:
+            raise decline_older("this version does not reproduce its records") from error
+        raise
+
+
 def job_of(checked: Checked, dataset_path: str | None = None) -> Job:
-    """The run of a ledger, built here. Raises :class:`UsageError` where the data are not here, or others."""
+    """The run of a ledger, built here. Raises :class:`UsageError` where the data are not here, or others, and
+    :class:`CannotJudge` where those of an older ledger may only be read differently."""
     path = str(RunFolder(checked.folder).config_path)
     record = read_recorded(path)
     for setting, registry in {"dataset_name": DATASETS, "model": NETWORKS}.items():
@@ -68,9 +91,11 @@ def job_of(checked: Checked, dataset_path: str | None = None) -> Job:
     given = {"dataset_path": dataset_path} if dataset_path else {}
     config = Config(**{**recorded_fields(path, record, Config), **given})
     config = dataclasses.replace(config, **recorded_files(path, record, config, given), ledger=None, quiet=True)
-    execution = Execution(**checked.config["execution"])
-    job = build(config, execution)
-    if job.identity["digest"] != checked.config["identity"]["digest"]:
+    job = build(config, Execution(**record["execution"]))
+    if checked.is_older:  # its digest may leave out other defaults
+        if difference := find_difference(checked.config["identity"], job.identity):
+            raise decline_older(f"its files have changed, or this version reads them differently ({difference})")
+    elif job.identity["digest"] != checked.config["identity"]["digest"]:
         raise UsageError(
             f"the data or files on this machine differ from those of the ledger {checked.folder}: set --dataset_path."
         )
@@ -125,7 +150,12 @@ class Replay:
     def check(self, rounds: Sequence[int], progress: Progress = ignored) -> int:
         """Compute these recorded rounds again, each from the last state before it that is in the store; how many
         records were compared. Raises :class:`Wrong` of the first that differs, and :class:`CannotJudge`."""
-        self.check_ends()
+        with spare_older(self.checked):
+            self.check_ends()
+            return self.compare_rounds(rounds, progress)
+
+    def compare_rounds(self, rounds: Sequence[int], progress: Progress) -> int:
+        """Compare recorded rounds with their recomputation, and return the number of records."""
         compared, starts, todo = 0, self.states(), sorted(rounds)
         while todo:
             start = max(r for r in starts if r < todo[0])
@@ -263,6 +293,6 @@ def shards_fit(checked: Checked, job: Job, salts: dict[int, bytes]) -> None:
         top = merkle.root(shard_entries(job, k, salt)).hex()
         for line, records in zip(checked.rounds, checked.records, strict=True):
             if records[k].what["shard"] != top:
-                raise Wrong(
-                    f"round {line['round']}: worker {k} committed to samples that are not in its shard: convicted", k
-                )
+                text = f"round {line['round']}: worker {k} committed to samples that are not in its shard: convicted"
+                with spare_older(checked):
+                    raise Wrong(text, k)

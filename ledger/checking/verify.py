@@ -23,6 +23,7 @@ from decentralized.ledger.signing.signed_records import Ledger, Record
 from decentralized.ledger.signing.store import Store
 from decentralized.utils.errors import UsageError
 from decentralized.utils.stored.folder_reader import RunFolder
+from decentralized.utils.stored.upgrade import is_older, upgrade_record
 from decentralized.utils.wording import count_noun
 
 
@@ -36,8 +37,9 @@ class Wrong(Exception):
 
 @dataclass
 class Checked:
-    """A ledger whose records fit together. ``rounds``: the lines that close rounds; ``records``: those of each line,
-    by worker; ``ended``: whether a last record closes it."""
+    """A ledger whose records fit together. ``config``: its config.json as it was signed, without an upgrade;
+    ``rounds``: the lines that close rounds; ``records``: those of each line, by worker; ``ended``: whether a last
+    record closes it."""
 
     folder: Path
     config: dict[str, Any]
@@ -49,6 +51,11 @@ class Checked:
     def workers(self) -> int:
         """N."""
         return len(self.records[0])
+
+    @property
+    def is_older(self) -> bool:
+        """Whether an older version began the run."""
+        return is_older(upgrade_record(self.config))
 
     def describe_size(self) -> str:
         """Return the numbers of recorded rounds and of workers. The first and the closing record are no rounds."""

@@ -59,7 +59,6 @@ class LedgerObserver(Observer):
         self.every, self.last = self.config.ledger_every, trainer.stop_after
         self.rounds, self.lead = trainer.rounds, trainer.lead
         self.protocol = load_protocol(self.config)
-        self.may_stop = trainer.evaluations.every if self.config.patience else None
 
     def begin(self, trainer: Trainer) -> None:
         """Check that the folder is this run's, and write how it starts."""
@@ -147,8 +146,8 @@ class LedgerObserver(Observer):
             self.before[k] = record.what["after"]
 
     def due(self, r: int) -> bool:
-        """Whether round r (counted from 1) is recorded: also one that may turn out to be the last."""
-        return r % self.every == 0 or r == self.last or self.may_stop is not None and r % self.may_stop == 0
+        """Whether round r (counted from 1) is recorded."""
+        return r % self.every == 0 or r == self.last
 
     def _sent(self) -> None:
         """Rows after the local steps of a round, before anything is mixed: what workers send."""

@@ -43,7 +43,6 @@ from tests.ledger.ledger_runs import (
         ("--protocol", "chained"),
         ("--protocol", "local", "--ledger_every", "3"),
         ("--optimizer", "adam", "--ledger_every", "2", "--engine", "vmap"),
-        ("--patience", "1", "--rules", "3", "--ledger_every", "7", "--lr", "1", "--epochs", "8"),
         ("--protocol", "fedavg", "--fraction_fit", "0.5", "--server_momentum", "0.5", "--local_epochs", "1"),
         ("--num_workers", "1", "--protocol", "local"),
         pytest.param(("--model", "shufflenet", "--max_rounds", "2"), marks=pytest.mark.slow),

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import dataclasses
 import hashlib
 import shutil
 from pathlib import Path
@@ -9,11 +10,13 @@ from pathlib import Path
 import pytest
 from hypothesis import given, strategies as st
 
+from decentralized.ledger import commands
 from decentralized.ledger.__main__ import main as ledger_main
 from decentralized.ledger.checking.dispute import first_difference, judge, most_comparisons
 from decentralized.ledger.checking.opening import _message, judge_opening, open_round
-from decentralized.ledger.checking.replay import CannotJudge, Replay, job_of
+from decentralized.ledger.checking.replay import CannotJudge, Replay, job_of, shards_fit
 from decentralized.ledger.checking.verify import Wrong, verify
+from decentralized.ledger.payment.recomputed_rounds import recompute_rounds
 from decentralized.ledger.signing.keys import make_keys, read_keys
 from decentralized.ledger.signing.signed_records import sent_message
 from decentralized.utils.errors import UsageError
@@ -159,3 +162,45 @@ def test_an_opening_convicts_who_sent_something_else(tmp_path, monkeypatch):
     with pytest.raises(Wrong, match="do not follow from the revealed samples") as found:
         judge_opening(checked, job_of(checked), opening)
     assert found.value.worker == 2
+
+
+# ---- ledgers of older versions -------------------------------------------------------------------------------
+
+
+def as_older(checked):
+    """Return the ledger as if format 18 had signed it."""
+    execution = checked.config["execution"] | {"rules": 18}
+    return dataclasses.replace(checked, config=checked.config | {"format": 18, "execution": execution})
+
+
+def test_a_mismatch_in_an_older_ledger_accuses_nobody(tmp_path, monkeypatch):
+    mine = as_older(verify(signed_run(tmp_path)))
+    assert recompute_rounds(mine, None)[0] == "right"
+    with monkeypatch.context() as patched:
+        dishonest(patched, Cheater, "poisoned")
+        ledger = signed_run(tmp_path, name="theirs")
+    keys = read_keys(tmp_path / "keys", range(4))
+    resigned(ledger, keys, run=mine.records[0][0].what["run"])
+    shutil.copyfile(mine.folder / "config.json", ledger / "config.json")
+    assert recompute_rounds(verify(ledger), None)[0] == "wrong"
+
+    theirs = as_older(verify(ledger))
+    job = job_of(theirs)
+    verdict, reason = recompute_rounds(theirs, None)
+    assert verdict is None and "cannot judge" in reason and "worker" not in reason
+    found = judge(mine, theirs, job)
+    assert (found.verdict, found.workers) == ("cannot judge", {})
+    with pytest.raises(CannotJudge, match="older version"):
+        judge_opening(theirs, job, open_round(theirs, job, 2, 5, keys))
+    with pytest.raises(CannotJudge, match="older version"):
+        shards_fit(theirs, job, {0: keys.salt(1)})
+
+
+def test_other_data_of_an_older_ledger_accuse_nobody(honest, tmp_path, monkeypatch, capsys):
+    checked = as_older(verify(honest))
+    checked.config["identity"]["data"]["inputs"] = "others"
+    assert recompute_rounds(checked, None)[0] is None
+    monkeypatch.setattr(commands, "verify", lambda folder: checked)
+    assert ledger_main(["judge", str(honest), str(tmp_path / "opening.json"), "--deadline_passed"]) == 1
+    printed = capsys.readouterr().out
+    assert "(the inputs differ): cannot judge" in printed and "convicted" not in printed
