@@ -17,12 +17,12 @@ from decentralized.utils.process.command import command, leave
 @command
 def main(argv: list[str]) -> None:
     """Compare the policies as the command line says."""
-    from decentralized.homogeneous.args import config_class
+    from decentralized.homogeneous.args import PaperConfig, config_class, continues_paper
     from decentralized.utils.config.parser import make_config, read_flags
 
     kind = config_class(argv)
     given = read_flags(kind, argv, __doc__)
-    config = make_config(kind, given)
+    config = make_config(PaperConfig if continues_paper(given) else kind, given)
     from decentralized.homogeneous.experiment import run  # it loads PyTorch, which --help does not need
 
     run(config, given)

@@ -5,10 +5,12 @@ from __future__ import annotations
 import dataclasses
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, ClassVar
 
 from decentralized.utils.args import Config
 from decentralized.utils.config.fields import NOT_NEGATIVE, POSITIVE, When, flag
+from decentralized.utils.config.from_record import read_recorded
+from decentralized.utils.config.named_run import find_record
 from decentralized.utils.config.preset_loop import Preset, Situation
 from decentralized.utils.config.presets import RESNET_UNDER_GOSSIP
 from decentralized.utils.errors import UsageError
@@ -20,6 +22,8 @@ AGENTS = ("dqn", "none")
 @dataclass(frozen=True)
 class WalkConfig(Config):
     """What the walking model, the nodes and their data are, and how the agent learns and is measured."""
+
+    application: ClassVar[str] = "homogeneous"
 
     protocol: str = flag(
         "chained", "algorithm", "training algorithm. Here the workers always train one model in turn",
@@ -164,6 +168,12 @@ class PaperConfig(WalkConfig):
         2000, "homogeneous learning", "with --paper: measure the goal on the first N test samples, as the paper does, "
         "although this leaks test data", check=POSITIVE,
     )
+
+
+def continues_paper(given: Mapping[str, Any]) -> bool:
+    """Return whether the flags continue results under ``--run_name`` that began with ``--paper``."""
+    path = None if given.get("config") else find_record(WalkConfig, given)
+    return path is not None and bool(read_recorded(path)["config"].get("paper"))
 
 
 def config_class(words: Sequence[str]) -> type[WalkConfig]:

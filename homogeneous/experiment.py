@@ -31,7 +31,7 @@ def run(config: WalkConfig, given: Given) -> None:
     check_packages(config)
     check_agent(config)
     names = choose_policies(config)
-    with open_results(config, given, "homogeneous") as (config, folder):
+    with open_results(config, given) as (config, folder):
         world = World.of(config)
         metric = world.job.dataset.task.metric
         if config.goal > 1 if metric.higher_is_better else config.goal <= 0:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, ClassVar
 
 from decentralized.utils.args import Config
 from decentralized.utils.config.fields import NOT_NEGATIVE, POSITIVE, flag, where
@@ -21,6 +21,8 @@ PLAIN = {"init": "common", "drop_samples": None, "finetune": 0, "log": (), "ledg
 @dataclass(frozen=True)
 class ValuationConfig(Config):
     """Who the institutions are, how they train together, and by what methods their data are valued."""
+
+    application: ClassVar[str] = "valuation"
 
     protocol: str = flag(
         "fedavg", "algorithm", "how the owners train together. 'fedavg' is federated averaging, and 'ridge' solves the "

@@ -47,7 +47,7 @@ from decentralized.workers.tuning import adapt_engine, rule
 
 def run(config: ValuationConfig, given: Given) -> None:
     """Value the data with each of ``--seeds``, and summarize several."""
-    with open_results(config, given, "valuation") as (config, folder):
+    with open_results(config, given) as (config, folder):
         records = run_seeds(value_data, config, folder)
         if config.seeds > 1:
             summary = over_seeds(records)
@@ -72,7 +72,7 @@ def value_data(config: ValuationConfig, folder: Path) -> dict[str, Any]:
     if any(name in OF_SAMPLES and not why_not(name, job, has_truth) for name in config.valuations or VALUATIONS):
         import_zarr()
     check_layer(job, config.feature_layer)
-    begin_results(config, folder, job.identity)
+    job.identity = begin_results(config, folder, job.identity)
 
     path = folder / "valuation.json"
     stored = read_record(path, "methods")["methods"] if path.exists() else {}

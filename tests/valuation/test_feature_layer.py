@@ -86,7 +86,7 @@ def test_the_command_with_a_layer(tmp_path, capsys):
     assert "Choose from: 0, 1, 2, 3." in refused(capsys, main([*flags, "--feature_layer", "relu"]))
     assert not (tmp_path / "v" / "valuation").exists()
     assert main([*flags, "--feature_layer", "1"]) == 0
-    assert "--feature_layer" in refused(capsys, main([*flags, "--resume"]))
+    assert "--feature_layer" in refused(capsys, main([*flags, "--resume", "--feature_layer", "2"]))
 
 
 @pytest.mark.release

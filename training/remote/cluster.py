@@ -19,7 +19,7 @@ from importlib.util import find_spec
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from decentralized.training.remote.job_files import Recipe, done, hand_out, result_there
+from decentralized.training.remote.job_files import Recipe, done, find_older_results, hand_out, result_there
 from decentralized.utils.errors import UsageError, advise_extra
 
 if TYPE_CHECKING:
@@ -49,8 +49,10 @@ def completed(
     goes away, a task has lost too many workers, or one cannot be done there.
     """
     others = []
+    older = find_older_results(recipes, folder)
     for i, recipe in enumerate(recipes):
-        if folder.is_dir() and (found := result_there(recipe, folder / recipe.name)):
+        stored, path = older.get(recipe.digest, (recipe, folder / recipe.name))
+        if folder.is_dir() and (found := result_there(stored, path)):
             yield i, found[0]
         else:
             others.append(i)

@@ -8,11 +8,12 @@ alone; and its result, which says whose it is.
 The configuration only says how to come to the run, and ``run`` (:mod:`training.core.run_identity`) whether one has: so
 its paths may be edited where data lie elsewhere. A recipe is a file NAME.json, its result NAME.result.json beside it;
 both have their names from the digest, so the same work has the same name whoever asks for it, and a result is found
-again.
+again. The file of an older version has another name and digest, and its result names that digest.
 """
 
 from __future__ import annotations
 
+import contextlib
 import dataclasses
 import json
 from collections.abc import Sequence
@@ -22,7 +23,9 @@ from pathlib import Path
 from typing import Any, NoReturn
 
 from decentralized.training.core.prepared_job import Execution, Job
+from decentralized.training.core.run_identity import list_changed_settings
 from decentralized.training.setup.build import build
+from decentralized.training.storage.same_run import FIRST_ALIKE, CannotGoOn
 from decentralized.utils.args import Config
 from decentralized.utils.config.fields import marked
 from decentralized.utils.config.from_record import absolute, recorded_fields
@@ -33,6 +36,7 @@ from decentralized.utils.process.pending_results import ResultsMissing
 from decentralized.utils.registry import JOBS, load
 from decentralized.utils.stored.formats import FORMAT, check_format
 from decentralized.utils.stored.run_files import write_json
+from decentralized.utils.stored.upgrade import is_older, upgrade_record
 
 RESULT = ".result.json"
 DIRECTIONS = marked(Config, "job")
@@ -42,7 +46,7 @@ KINDS = {"kind": str, "run": str, "execution": dict, "decisions": dict, "work": 
 @dataclass(frozen=True)
 class Recipe:
     """``kind``: one of ``JOBS``; ``work``: what that function takes, in JSON's own types; ``run``: the digest of the
-    run; ``decisions``: those of its job."""
+    run; ``decisions``: those of its job; ``older_digest``: the digest in its file, if an older version wrote that."""
 
     kind: str
     run: str
@@ -50,6 +54,7 @@ class Recipe:
     decisions: dict[str, list]
     work: dict[str, Any]
     config: Config
+    older_digest: str | None = None
 
     @classmethod
     def of(cls, kind: str, job: Job, work: dict[str, Any]) -> Recipe:
@@ -58,7 +63,10 @@ class Recipe:
         names = [f.name for f in dataclasses.fields(Config) if f.metadata["changes_results"]]
         config = Config(**{name: getattr(job.config, name) for name in (*names, *DIRECTIONS)})
         config = dataclasses.replace(config, **absolute(config))
-        return cls(kind, job.identity["digest"], execution, job.decisions, work, config)
+        # An older run keeps its stored digest, but another machine comes to that of this version.
+        parts = job.identity | {"settings": digest_json(list_changed_settings(config))}
+        del parts["digest"]
+        return cls(kind, digest_json(parts), execution, job.decisions, work, config)
 
     @cached_property
     def essence(self) -> dict[str, Any]:
@@ -99,7 +107,8 @@ class Recipe:
     def result(self, job: Job) -> dict[str, Any]:
         """Do the work; what the file of its result holds."""
         value = load(JOBS, self.kind, "kind of job")(job, self.work)
-        return {"recipe": self.digest, "value": value, "digest": digest_json([self.digest, value])}
+        digest = self.older_digest or self.digest
+        return {"recipe": digest, "value": value, "digest": digest_json([digest, value])}
 
     def value_of(self, text: str | bytes, source: str) -> Any:
         """The value of this recipe's result. Raises :class:`UsageError` where the text is damaged, or the result of
@@ -111,7 +120,7 @@ class Recipe:
             whole = False
         if not whole:
             raise UsageError(f"{source} is not a result file, or it is damaged")
-        if record["recipe"] != self.digest:
+        if record["recipe"] != (self.older_digest or self.digest):
             raise UsageError(f"{source} is the result of a different job file")
         return record["value"]
 
@@ -123,20 +132,27 @@ def parse_recipe(text: str | bytes, source: str) -> Recipe:
         record = parse_json(text)
         check_format(source, record)
         parts = {name: record[name] for name in KINDS}
+        record = upgrade_record(record)  # the digest covers the stored parts
         fields, execution = dict(record["config"]), Execution(**record["execution"])
         whole = digest_json(parts) == record["digest"] and all(type(parts[k]) is kind for k, kind in KINDS.items())
     except UsageError:
         raise
     except json.JSONDecodeError as error:
         raise UsageError(f"{source} is not valid JSON: {error} (a backslash is written twice there)") from error
-    except (ValueError, KeyError, TypeError):
+    except (ValueError, KeyError, TypeError, AttributeError):
         whole = False
     if not whole:
         raise UsageError(f"{source} is not a job file, or it is damaged: write it again with the original command.")
+    if is_older(record) and record["format"] < FIRST_ALIKE:
+        raise CannotGoOn(
+            f"{source} is of an older version, and this version may train differently: write the job files again with "
+            "the original command, or run them with the version that wrote them."
+        )
+    older_digest = record["digest"] if is_older(record) else None
     fields = recorded_fields(source, {"config": fields, "execution": {}}, Config)
     try:
         choose(JOBS, parts["kind"], "kind of job")
-        return Recipe(**parts | {"execution": execution}, config=Config(**fields))
+        return Recipe(**parts | {"execution": execution}, config=Config(**fields), older_digest=older_digest)
     except UsageError as error:
         raise UsageError(f"{source}: {error}") from error
 
@@ -175,6 +191,19 @@ def result_there(recipe: Recipe, path: Path) -> list[Any]:
         return [recipe.value_of(read_bytes(result, "result"), str(result))]
     except UsageError as error:
         raise UsageError(f"{error}: delete it, then run the same command to continue.") from error
+
+
+def find_older_results(recipes: Sequence[Recipe], folder: Path) -> dict[str, tuple[Recipe, Path]]:
+    """Return the finished job files of an older version that this one may use, by this version's digest."""
+    names = {recipe.name for recipe in recipes}
+    finished = {}
+    for path in recipes_in(folder):
+        if path.name not in names and result_path(path).exists():
+            with contextlib.suppress(UsageError):  # its work is done again
+                recipe = read_recipe(path)
+                if recipe.older_digest:
+                    finished[recipe.digest] = recipe, path
+    return finished
 
 
 def hand_out(recipes: Sequence[Recipe], folder: Path) -> NoReturn:

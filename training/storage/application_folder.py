@@ -1,9 +1,10 @@
 """The results of an application, such as results/RUN/valuation/. They begin, continue and are replaced as runs are:
 
-    with open_results(config, given, "valuation") as (config, folder):
+    with open_results(config, given) as (config, folder):
         run_seeds(work, config, folder)
 
-where ``work`` calls :func:`begin_results` once it knows its data.
+where ``work`` calls :func:`begin_results` once it knows its data. An application stores no training that the gate
+(same_run.py) could replay. So older results go on only from ``FIRST_ALIKE`` on, and with the same data.
 """
 
 from __future__ import annotations
@@ -15,30 +16,33 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import TypeVar
 
-from decentralized.training.core.run_identity import Identity
+from decentralized.training.core.run_identity import Identity, announce_older_record
 from decentralized.training.storage.resolve import resolve_config
 from decentralized.training.storage.run_folder import find_run_folder, lock_run_folder
+from decentralized.training.storage.same_run import FIRST_ALIKE, CannotGoOn, find_difference
 from decentralized.training.storage.stored_run import check_same_data, compare_settings, is_continued
 from decentralized.utils.args import Config
 from decentralized.utils.config.parser import Given
 from decentralized.utils.process.command import explain_interrupt
 from decentralized.utils.process.pending_results import ResultsMissing, run_each
 from decentralized.utils.process.progress import within
+from decentralized.utils.process.shell_words import quote_word
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.formats import FORMAT
 from decentralized.utils.stored.provenance import provenance
 from decentralized.utils.stored.run_files import read_record, write_json
+from decentralized.utils.stored.upgrade import is_older, read_run_config, upgrade_record
 
 C = TypeVar("C", bound=Config)
 R = TypeVar("R")
 
 
 @contextlib.contextmanager
-def open_results(config: C, given: Given, application: str) -> Iterator[tuple[C, Path]]:
+def open_results(config: C, given: Given) -> Iterator[tuple[C, Path]]:
     """Lock the folder of the results, and yield it with the configuration. Raises :class:`UsageError` where stored
     results have other settings, or where neither ``--resume`` nor ``--overwrite`` is given."""
-    config = resolve_config(config, given, lambda one: find_run_folder(one.training()) / application)
-    folder = find_run_folder(config.training()) / application
+    config = resolve_config(config, given, lambda one: find_run_folder(one.training()) / one.application)
+    folder = find_run_folder(config.training()) / config.application
     with lock_run_folder(folder.parent), explain_interrupt("finished runs are kept, and --resume continues"):
         try:
             check_stored_results(config, folder)
@@ -54,7 +58,9 @@ def check_stored_results(config: Config, folder: Path) -> None:
     paths = [run.config_path for run in (RunFolder(folder), *RunFolder(folder).list_seeds())]
     stored = [path for path in paths if path.is_file() and is_continued(config, path.parent)]
     for path in stored:
-        record = read_record(path, "config")
+        record = upgrade_record(read_record(path, "config"))
+        if is_older(record) and record["format"] < FIRST_ALIKE:
+            raise refuse_older_results(path.parent, "this version may train differently")
         settings = {**type(config)().changing_results(), **record["config"]}  # flags that are newer have their defaults
         if path.parent != folder:
             settings["seed"] = config.seed
@@ -75,15 +81,41 @@ def run_seeds(work: Callable[[C, Path], R], config: C, folder: Path) -> list[R]:
     return run_each(run_seed, range(config.seed, config.seed + config.seeds))
 
 
-def begin_results(config: Config, folder: Path, identity: Identity) -> None:
-    """Write config.json, or raise :class:`UsageError` where the stored one names other data. Results that
-    ``--overwrite`` replaces are deleted here, after everything that could refuse the new ones."""
+def begin_results(config: Config, folder: Path, identity: Identity) -> Identity:
+    """Write config.json, or raise :class:`UsageError` where the stored one names other data. Return the identity under
+    which the results are stored. Results that ``--overwrite`` replaces are deleted here, after everything that could
+    refuse the new ones."""
     replaced = folder.parent if RunFolder(folder).is_seed else folder
     if config.overwrite and any(replaced.rglob(RunFolder.config_path.name)):
         shutil.rmtree(replaced)
     if RunFolder(folder).has_run:
-        check_same_data(folder, identity)
-        return
+        return match_results(folder, identity)
+    announce_older_record(config)
     folder.mkdir(parents=True, exist_ok=True)
     record = {"format": FORMAT, "config": config.to_json(), "identity": identity, **provenance()}
     write_json(RunFolder(folder).config_path, record)
+    return identity
+
+
+def match_results(folder: Path, identity: Identity) -> Identity:
+    """Return the identity of stored results, or raise :class:`UsageError` where they are of other data."""
+    record = read_run_config(RunFolder(folder).config_path)
+    if not is_older(record):
+        check_same_data(folder, identity)
+        return identity
+    stored = record.get("identity", {})  # its digest may leave out other defaults
+    if difference := find_difference(stored, identity):
+        reason = f"their files have changed, or this version reads them differently ({difference})"
+        raise refuse_older_results(folder, reason)
+    if stored.get("files") != identity["files"]:
+        raise refuse_older_results(folder, "a file that a flag names has changed")
+    return stored
+
+
+def refuse_older_results(folder: Path, reason: str) -> CannotGoOn:
+    """Return the refusal of older results, which says what still works and how to go on."""
+    path = RunFolder(folder).config_path
+    return CannotGoOn(
+        f"the results in {folder} are of format {read_run_config(path)['format']}, and {reason}. They still open. To "
+        f"go on, compute them again with --config {quote_word(path)} and another --run_name."
+    )
