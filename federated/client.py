@@ -12,19 +12,26 @@ import torch
 from flwr.app import Array, ArrayRecord, ConfigRecord, Context, Message, MetricRecord, RecordDict
 from flwr.clientapp import ClientApp
 
-from decentralized.federated.exchange import check_worker, client_round, configuration, execution, fingerprint
+from decentralized.federated.exchange import (
+    check_same_format,
+    check_worker,
+    client_round,
+    configuration,
+    execution,
+    fingerprint,
+)
 from decentralized.federated.node_keys import Question, introduction, read_private_key, sign, training
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.setup.build import build
+from decentralized.utils.stored.formats import FORMAT
 
 app = ClientApp()
 
 
-def prepare(context: Context, message: Message | None = None) -> tuple[Job, int]:
-    """The job that the run's flags describe, by the rules of the server's run, and this node's worker."""
-    rules = message.content.config_records["question"].get("rules") if message else None
-    flags = str(context.run_config["flags"]) + (f" --rules {int(rules)}" if rules else "")
-    config = configuration(flags, str(context.node_config.get("flags", "")))
+def prepare(context: Context, message: Message) -> tuple[Job, int]:
+    """The job that the run's flags describe, and this node's worker."""
+    check_same_format("the server", message.content.config_records["question"].get("format"))
+    config = configuration(str(context.run_config["flags"]), str(context.node_config.get("flags", "")))
     worker = check_worker(config, context.node_config)
     job = build(config, execution(config))
     torch.set_num_threads(config.threads or 1)  # a single model: threads can only go inside its operators
@@ -48,7 +55,7 @@ def introduce(message: Message, context: Context) -> Message:
     job, worker = prepare(context, message)
     answer = {"worker": worker, "fingerprint": fingerprint(job, worker)}
     signed = proof(context, introduction(question_of(message, context), **answer))
-    return Message(RecordDict({"node": ConfigRecord(answer), "proof": signed}), reply_to=message)
+    return Message(RecordDict({"node": ConfigRecord(answer | {"format": FORMAT}), "proof": signed}), reply_to=message)
 
 
 @app.train()

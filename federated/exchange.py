@@ -29,10 +29,11 @@ from decentralized.training.protocols.server import FedAvg
 from decentralized.training.setup.execution import find_device
 from decentralized.training.storage.resolve import resolve_config
 from decentralized.utils.args import Config, differences
-from decentralized.utils.config.parser import parse, read_flags
+from decentralized.utils.config.parser import make_config, read_flags
 from decentralized.utils.digest import digest_tensors
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.command import split_command
+from decentralized.utils.stored.formats import FORMAT
 from decentralized.workers.engines.row_layout import RowLayout
 from decentralized.workers.worker_vision import Fleet
 
@@ -88,8 +89,8 @@ def configuration(flags: str, own_flags: str = "") -> Config:
     return resolve_workers(config)
 
 
-def follow_stored_run(flags: str) -> Config:
-    """Return the configuration of the ``flags`` for the server, with the defaults of its stored run."""
+def server_configuration(flags: str) -> Config:
+    """Return the configuration of the ``flags`` for the server."""
     return resolve_config(configuration(flags), read_flags(Config, _split(flags), ""))
 
 
@@ -99,7 +100,10 @@ def has_dataset_name(flags: str) -> bool:
 
 
 def _parse(flags: str) -> Config:
-    return parse(Config, _split(flags), "flags of a federated run")
+    """Take no settings from a run that ``--resume`` continues: the nodes do not have its record."""
+    given = read_flags(Config, _split(flags), "flags of a federated run")
+    resume = given.pop("resume", False)
+    return dataclasses.replace(make_config(Config, given), resume=resume)
 
 
 def _split(flags: str) -> list[str]:
@@ -113,6 +117,12 @@ def execution(config: Config) -> Execution:
     """One row at a time on this machine, nothing measured: a client's process lives for one message."""
     device = str(find_device(config.device))
     return Execution(device, "loop", 1, bool(config.channels_last))
+
+
+def check_same_format(name: str, reported: object) -> None:
+    """Raise :class:`UsageError` unless the other side has this version's format. Older versions report none."""
+    if reported != FORMAT:
+        raise UsageError(f"{name} has another version of this project: install the same one everywhere.")
 
 
 def fingerprint(job: Job, worker: int) -> str:

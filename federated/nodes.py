@@ -13,10 +13,11 @@ from collections.abc import Iterator
 from flwr.app import Array, ArrayRecord, ConfigRecord, Message, MessageType, RecordDict
 from flwr.serverapp import Grid
 
-from decentralized.federated.exchange import Arrays, Reply, fingerprint
+from decentralized.federated.exchange import Arrays, Reply, check_same_format, fingerprint
 from decentralized.federated.node_keys import PublicKey, Question, introduction, is_listed, is_signed, training
 from decentralized.training.core.prepared_job import Job
 from decentralized.utils.errors import UsageError
+from decentralized.utils.stored.formats import FORMAT
 
 AGAIN = "then run the command again, with --resume if at least one round is complete"
 POLL_SECONDS = 1.0
@@ -30,7 +31,7 @@ class Nodes:
 
     ``keys``: the public key of each worker. Without them a node is the worker that it says it is.
     Raises :class:`UsageError` where nodes stay away for ``patience`` seconds, two are the same worker, or one
-    fails, has other data, or does not sign with its worker's key.
+    fails, has other data or another version, or does not sign with its worker's key.
     """
 
     def __init__(
@@ -105,10 +106,10 @@ class Nodes:
 
     def _ask(self, nodes: list[int], kind: str, content: dict) -> Asked:
         """Send each node the same content and a challenge of its own."""
-        questions, rules = [Question(self.run, node) for node in nodes], int(self.job.execution.rules)
+        questions = [Question(self.run, node) for node in nodes]
         messages = [
             Message(
-                RecordDict(content | {"question": ConfigRecord({"challenge": question.challenge, "rules": rules})}),
+                RecordDict(content | {"question": ConfigRecord({"challenge": question.challenge, "format": FORMAT})}),
                 dst_node_id=question.node,
                 message_type=kind,
             )
@@ -149,6 +150,7 @@ class Nodes:
                 f"{name} reports that it is worker {worker} of {self.job.config.num_workers}: check its log."
             )
         self._check(f"{name}, as worker {worker},", worker, introduction(question, worker, found), content)
+        check_same_format(f"the node of worker {worker}", answer.get("format"))
         return worker, found
 
     def _reply(self, worker: int, question: Question, r: int, asked: Arrays, message: Message) -> Reply:

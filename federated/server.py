@@ -13,7 +13,7 @@ from pathlib import Path
 from flwr.app import Context
 from flwr.serverapp import Grid, ServerApp
 
-from decentralized.federated.exchange import DeployedFedAvg, execution, follow_stored_run
+from decentralized.federated.exchange import DeployedFedAvg, execution, server_configuration
 from decentralized.federated.node_keys import PublicKey, read_allow_list
 from decentralized.federated.nodes import Nodes
 from decentralized.training.measuring.observers import Observer, Watched
@@ -54,7 +54,7 @@ def main(grid: Grid, context: Context) -> None:
 
 def serve(grid: Grid, context: Context) -> None:
     """The run that the flags describe, in a folder that no other process works in."""
-    config = follow_stored_run(str(context.run_config["flags"]))
+    config = server_configuration(str(context.run_config["flags"]))
     config = dataclasses.replace(config, quiet=True, checkpoint_every=config.checkpoint_every or 1)
     with lock_run_folder(find_run_folder(config)):
         train(grid, context, config)

@@ -18,6 +18,7 @@ from safetensors.torch import load_file
 
 from decentralized.federated.exchange import (
     DeployedFedAvg,
+    check_same_format,
     check_worker,
     client_round,
     configuration,
@@ -32,7 +33,8 @@ from decentralized.training.protocols.server import FedAvg
 from decentralized.training.runner import train_run
 from decentralized.training.setup.build import build
 from decentralized.utils.errors import UsageError
-from decentralized.utils.stored.run_files import read_metrics, read_summary
+from decentralized.utils.stored.formats import FORMAT
+from decentralized.utils.stored.run_files import read_metrics, read_summary, write_json
 
 FLAGS = "--model mlp --epochs 2 --quiet --no-plots"
 ENVIRONMENT = ROOT / ".venv-federated"
@@ -41,6 +43,21 @@ ENVIRONMENT = ROOT / ".venv-federated"
 def job_of(flags):
     config = configuration(f"{FLAGS} {flags}")
     return build(config, execution(config))
+
+
+def test_only_the_same_format_takes_part():
+    check_same_format("the server", FORMAT)
+    for reported in (None, FORMAT - 1, FORMAT + 1):
+        with pytest.raises(UsageError, match="the server has another version"):
+            check_same_format("the server", reported)
+
+
+def test_a_resumed_deployment_takes_no_settings_that_its_nodes_lack(tmp_path):
+    flags = f"{FLAGS} --results_dir {tmp_path} --run_name run"
+    (tmp_path / "run/stage1").mkdir(parents=True)
+    write_json(tmp_path / "run/stage1/config.json", {"config": configuration(f"{flags} --lr 0.123").to_json()})
+    resumed = configuration(f"{flags} --resume")
+    assert resumed.resume and resumed.lr == configuration(flags).lr
 
 
 def apart(job, flags):

@@ -399,9 +399,10 @@ def test_a_node_that_fails_leaves_or_is_silent_ends_the_round_with_a_line(job, k
         found.exchange(0, [0, 1], model)
 
 
-def test_nodes_follow_the_rules_of_the_servers_run(honest, monkeypatch):
-    """It may have begun in an older version."""
-    config, rules = configuration(f"{FLAGS} --rules 3"), []
-    monkeypatch.setattr(client, "build", lambda config, how: rules.append(how.rules) or build(config, how))
-    assert find(build(config, execution(config)), honest).node_of == {0: 100, 1: 101}
-    assert rules == [3, 3]
+def test_a_node_and_a_server_of_different_formats_refuse_each_other(job, honest, monkeypatch):
+    monkeypatch.setattr(client, "FORMAT", client.FORMAT + 1)
+    with pytest.raises(UsageError, match="the node of worker 0 has another version"):
+        find(job, honest)
+    monkeypatch.setattr(nodes, "FORMAT", nodes.FORMAT + 1)
+    with pytest.raises(UsageError, match="the server has another version"):
+        find(job, honest)
