@@ -1,10 +1,10 @@
-"""Compare the brief label check of photographs with that of format 16, on the same runs.
+"""Measure the brief label check of photographs.
 
     python -m benchmarks.labels.brief_check --cifar FOLDER    the same command continues
 
 benchmarks/pack_cifar.py fills FOLDER. Every combination of the options is trained, and a row has the means over the
 seeds. "Called" counts the training labels that are called wrong, and has the largest count of a seed.
-Format 16 takes eight models, or three in a large run. Further flags are those of main_pruned.py.
+Further flags are those of main_pruned.py.
 
 Legend: n training samples.
 """
@@ -29,11 +29,10 @@ from decentralized.training.labels.sample_record import SampleRecord
 from decentralized.training.scoring.stage1 import open_stage1
 from decentralized.training.storage.added_checks import trust_held_out_labels
 from decentralized.utils.config.pruning_flags import PruningConfig
-from decentralized.utils.stored.formats import Rules
 
 FLAGS = "--augment flip --pruning_algorithm if --threads 1 --resume --quiet"
 
-Results = dict[str, list[float]]  # of each check: F1, precision, AUROC, labels called wrong, and labels left wrong
+Results = list[float]  # F1, precision, AUROC, labels called wrong, and labels left wrong
 
 
 class Options(FurtherOptions):
@@ -51,10 +50,10 @@ class Options(FurtherOptions):
 
 @benchmark(Options, __doc__)
 def main(options: Options) -> Report:
-    """Run what is missing, and print a row for each setting and check."""
+    """Run what is missing, and print a row for each setting."""
     options.parse_further(PruningConfig, *FLAGS.split())  # refuses bad flags before any image is written
     results_dir = Path(options.results_dir)
-    yield Table(["network", "epochs", "alpha", "labels", "models", "F1", "precision", "AUROC", "called", "left wrong"])
+    yield Table(["network", "epochs", "alpha", "labels", "F1", "precision", "AUROC", "called", "left wrong"])
     for model, epochs, alpha, labels in product(options.models, options.lengths, options.alphas, options.labels):
         flags = list_image_flags(options.cifar, results_dir, labels, options.training_images, options.test_images)
         flags += f"{FLAGS} --model {model} --epochs {epochs} --alpha {alpha}".split()
@@ -63,26 +62,22 @@ def main(options: Options) -> Report:
         for seed in options.seeds:
             name = f"{model}-{epochs}-{alpha}-{labels}-{seed}"
             config = options.parse_further(PruningConfig, *flags, "--seed", str(seed), "--run_name", name)
-            measure = partial(measure_checks, config, options.checked)
+            measure = partial(measure_check, config, options.checked)
             seeds.append(load_result(results_dir, f"{name}-checked" if options.checked else name, measure))
-        for check in seeds[0]:
-            *scores, _, left_wrong = np.mean([results[check] for results in seeds], axis=0)
-            called = max(results[check][3] for results in seeds)
-            cells = [f"{score:.3f}" for score in scores]
-            yield [model, epochs, alpha, labels, check, *cells, called, round(left_wrong)]
+        *scores, _, left_wrong = np.mean(seeds, axis=0)
+        called = max(results[3] for results in seeds)
+        yield [model, epochs, alpha, labels, *(f"{score:.3f}" for score in scores), called, round(left_wrong)]
 
 
-def measure_checks(config: PruningConfig, is_checked: bool) -> Results:
-    """Train a run, unless it is finished, and check its labels by the former rule and by two models."""
+def measure_check(config: PruningConfig, is_checked: bool) -> Results:
+    """Train a run, unless it is finished, and check its labels."""
     stage1 = open_stage1(config)
     true_n = list_true_labels(stage1)
     job = trust_held_out_labels(stage1.job) if is_checked else stage1.job
-    former_job = replace(job, execution=replace(job.execution, rules=Rules.before("has_brief_label_check")))
-    checks = [check_labels(replace(stage1, job=one), has_test=False) for one in (former_job, job)]
-    return {str(check.run.moments): score_check(check, true_n) for check in checks}
+    return score_check(check_labels(replace(stage1, job=job), has_test=False), true_n)
 
 
-def score_check(check: SampleRecord, true_n: np.ndarray) -> list[float]:
+def score_check(check: SampleRecord, true_n: np.ndarray) -> Results:
     """Return how well a check finds the wrong training labels. Clean labels get zeros for the three scores."""
     judgement, n = check.judgement, len(true_n)
     is_wrong_n = check.labels_m[:n] != true_n

@@ -1,7 +1,7 @@
-"""Time a whole pruning of many classes under the rules of two formats, and measure how good its label check is.
+"""Time a whole pruning of many classes, and measure how good its label check is.
 
     python -m benchmarks.labels.many_classes
-    python -m benchmarks.labels.many_classes --classes 1000 --samples 10000 --formats 14
+    python -m benchmarks.labels.many_classes --classes 1000 --samples 10000
     python -m benchmarks.labels.many_classes --data digits --classes 100
 
 A linear model learns a table in which a tenth of the labels are drawn at random. A row has 512 Gaussian features around
@@ -37,7 +37,6 @@ class Options(OwnOptions):
     data: str = option("gaussian", "what a row holds", names=("gaussian", "digits"))
     classes: int = option(200, "classes", POSITIVE)
     samples: int = option(2000, "rows, with those for validation and testing", POSITIVE)
-    formats: tuple[int, ...] = option((13, 14), "whose rules are compared")
 
 
 def draw_rows(kind: str, true_n: np.ndarray, generator: np.random.Generator) -> np.ndarray:
@@ -64,7 +63,7 @@ def measure_check(run: dl.Run, is_wrong_n: np.ndarray) -> list[str | int]:
 
 @benchmark(Options, __doc__)
 def main(options: Options) -> Report:
-    """Train and prune under each format."""
+    """Train and prune."""
     generator = np.random.default_rng(0)
     n = options.samples
     true_n = np.arange(n) % options.classes
@@ -73,15 +72,12 @@ def main(options: Options) -> Report:
     cut = round((1 - TEST_SHARE) * n)
     data = rows_nF[:cut], labels_n[:cut], rows_nF[cut:], labels_n[cut:]
 
-    yield Table(["format", "seconds", "share of the first", "AUROC", "precision", "wrong", "estimated"])
-    seconds = []
-    for rules in options.formats:
-        folder = str(options.folder / str(rules))
-        run = dl.train(data, "linear", epochs=10, rules=rules, threads=1, quiet=True, plots=False, results_dir=folder)
-        start = time.process_time()
-        run.prune("if", keep=0.8)
-        seconds.append(time.process_time() - start)
-        yield [rules, f"{seconds[-1]:.1f}", f"{seconds[-1] / seconds[0]:.2f}", *measure_check(run, labels_n != true_n)]
+    run = dl.train(data, "linear", epochs=10, threads=1, quiet=True, plots=False, results_dir=str(options.folder))
+    start = time.process_time()
+    run.prune("if", keep=0.8)
+    seconds = time.process_time() - start
+    yield Table(["seconds", "AUROC", "precision", "wrong", "estimated"])
+    yield [f"{seconds:.1f}", *measure_check(run, labels_n != true_n)]
 
 
 if __name__ == "__main__":

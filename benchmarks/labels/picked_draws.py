@@ -32,14 +32,12 @@ from decentralized.training.setup.build import build
 from decentralized.utils.config.parser import make_config
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.digest import digest_json
-from decentralized.utils.stored.formats import FORMAT, Rules
 
 TABLES = {"two_classes": 4, "digits": 30, "long_tail": 8}  # epochs; in 30, the network memorizes the digits
 SOUND = ("random", "balanced by true class", "balanced by cheap label")
 PICKED = ("most suspicious", "least likely", "half of them suspicious", "least suspicious", "one cheap label")
 CHECKED = 400
 WRONG_SHARE = 0.1
-BEFORE = int(Rules.before("has_random_checks_only"))
 
 
 class Options(OwnOptions):
@@ -61,7 +59,7 @@ def main(options: Options) -> Report:
             verdicts = [load(f"{name} {kind} {options.seed} {k}", partial(accuse, k)) for k in range(count)]
             yield [name, kind, sum(verdicts), count]
 
-    yield Table(["table", "picked rows", "noticed", "wrong unchecked labels", "after the check", f"in format {BEFORE}"])
+    yield Table(["table", "picked rows", "noticed", "wrong unchecked labels", "after the check"])
     for name in options.tables:
         for kind in PICKED:
             yield [name, kind, *load(f"{name} {kind} {options.seed}", partial(measure_picked, options, name, kind))]
@@ -82,13 +80,13 @@ def make_table(name: str, seed: int) -> tuple[pd.DataFrame, np.ndarray]:
     return pd.DataFrame(features_nF).add_prefix("f").assign(label=[f"c{c}" for c in cheap_n]), true_n
 
 
-def configure(options: Options, name: str, rows_v: np.ndarray | None, rules: int = FORMAT) -> PruningConfig:
+def configure(options: Options, name: str, rows_v: np.ndarray | None) -> PruningConfig:
     """Write a table of which these rows are checked, and return the settings of a new run on it."""
     table, true_n = make_table(name, options.seed)
     folder = Path(options.results_dir, "work")
     path = folder / f"{name}-{digest_json(None if rows_v is None else rows_v.tolist())[:8]}.csv"  # each is read once
     flags: dict[str, Any] = {"dataset_path": str(path), "epochs": TABLES[name], "num_workers": 2}
-    flags |= {"results_dir": str(folder), "run_name": "run", "wrong_labels": "relabel", "rules": rules}
+    flags |= {"results_dir": str(folder), "run_name": "run", "wrong_labels": "relabel"}
     if rows_v is not None:
         table["checked"] = np.where(table.index.isin(rows_v), [f"c{c}" for c in true_n], "")
         flags["checked_labels"] = "checked"
@@ -128,7 +126,7 @@ def rank_rows(options: Options, name: str) -> tuple[np.ndarray, np.ndarray]:
 
 
 def measure_picked(options: Options, name: str, kind: str) -> list[Any]:
-    """Return whether picked rows are noticed, and how many other labels are wrong: before, now, and formerly."""
+    """Return whether picked rows are noticed, and how many other labels are wrong before and after the check."""
     table, true_n = make_table(name, options.seed)
     by_suspicion_n, by_probability_n = rank_rows(options, name)
     shuffled_n = np.random.default_rng(options.seed).permutation(len(table))
@@ -136,14 +134,14 @@ def measure_picked(options: Options, name: str, kind: str) -> list[Any]:
     of_one_label_v = shuffled_n[table.label.to_numpy()[shuffled_n] == "c1"][: CHECKED // 4]
     choices = by_suspicion_n, by_probability_n, half_v, by_suspicion_n[::-1], of_one_label_v
     rows_v = choices[PICKED.index(kind)][:CHECKED]
-    records = [check_labels(open_finished_run(configure(options, name, rows_v, rules))) for rules in (FORMAT, BEFORE)]
+    record = check_labels(open_finished_run(configure(options, name, rows_v)))
 
-    def count_wrong(record: SampleRecord, labels_m: np.ndarray) -> int:
+    def count_wrong(labels_m: np.ndarray) -> int:
         names_m = np.array(record.run.job.dataset.task.names)[labels_m]
         return int((names_m != [f"c{c}" for c in true_n[list_rows(record)]])[record.is_train_m].sum())
 
-    counts = [count_wrong(record, record.judgement.suggested_m) for record in records]
-    return ["yes" if records[0].are_checks_picked else "no", count_wrong(records[0], records[0].labels_m), *counts]
+    noticed = "yes" if record.are_checks_picked else "no"
+    return [noticed, count_wrong(record.labels_m), count_wrong(record.judgement.suggested_m)]
 
 
 if __name__ == "__main__":

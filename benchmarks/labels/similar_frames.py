@@ -41,13 +41,11 @@ from decentralized.utils.config.parser import make_config
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.errors import UsageError
 from decentralized.utils.registry import DATASETS
-from decentralized.utils.stored.formats import FORMAT, Rules
 
 JUDGES = ("hf:facebook/dinov2-small", "timm:resnet18.a1_in1k")
 SETS = [(kind, 200, frames) for kind in ("bursts", "augmented") for frames in (1, 2, 5, 20)]
 SETS += [("digits", 900, 1), ("camera", 600, 1)]
-BEFORE = int(Rules.before("has_related_groups"))
-CHECKS = ("now", "before", "rival")
+CHECKS = ("judge", "rival")
 HELD_OUT = 0.1  # share of the images, each for validation and for testing
 PENALTIES = (0.001, 0.01)  # scikit-learn's C
 
@@ -56,7 +54,7 @@ class Options(OwnOptions):
     cifar: str = option("", "folder with cifar10.npz")
     judges: tuple[str, ...] = option(JUDGES, "pretrained networks")
     seed: int = option(72, "of the images")
-    draws: int = option(4, "of the wrong labels; the rivals get the first")
+    draws: int = option(4, "of the wrong labels; the rival gets the first")
     results_dir: str = option("results/benchmarks/similar_frames", "folder of the runs")
 
 
@@ -67,7 +65,7 @@ def main(options: Options) -> Report:
         raise UsageError("this benchmark needs --cifar FOLDER, and pip install cleanlab.")
     load = partial(load_result, Path(options.results_dir))
 
-    yield Table(["judge", "images", "frames", "recall, wrong in %", f"format {BEFORE}", "cleanlab", "largest group"])
+    yield Table(["judge", "images", "frames", "recall, wrong in %", "cleanlab", "largest group"])
     for judge in options.judges:
         for kind, scenes, frames in SETS:
             name = f"{Path(judge).name.removeprefix('timm:')} {kind} {frames} {options.seed}"
@@ -83,7 +81,7 @@ def main(options: Options) -> Report:
 
 
 def measure_checks(options: Options, judge: str, kind: str, scenes: int, frames: int, draw: int) -> dict:
-    """Return the results of the judge, and with the first draw those of its rivals."""
+    """Return the results of the judge, and with the first draw those of its rival."""
     images_sf, true_s = make_scenes(options.cifar, kind, scenes, frames, options.seed)
     order_m = np.random.default_rng(options.seed).permutation(scenes * frames)
     images_m = torch.from_numpy(images_sf).flatten(0, 1)[order_m]
@@ -100,16 +98,14 @@ def measure_checks(options: Options, judge: str, kind: str, scenes: int, frames:
         is_wrong_n = given_m[:n] != true_m[:n]
         return float((corrected_n != given_m[:n])[is_wrong_n].mean()), float((corrected_n != true_m[:n]).mean())
 
-    results: dict = {}
-    for name, rules in [("now", FORMAT)] + ([("before", BEFORE)] if draw == 0 else []):
-        flags = {"dataset_name": dataset, "model": "linear", "epochs": 1, "num_workers": 2, "partition": "iid"}
-        flags |= {"wrong_labels": "relabel", "rules": rules, "threads": 1, "quiet": True}
-        flags |= {"results_dir": options.results_dir, "run_name": "run"}
-        shutil.rmtree(Path(options.results_dir, "run"), ignore_errors=True)
-        run = open_finished_run(make_config(PruningConfig, flags))
-        record = check_with_network(prepare_check(run), judge)
-        by_id_n = record.ids_m[:n].argsort()
-        results[name] = compare(record.judgement.suggested_m[by_id_n])
+    flags = {"dataset_name": dataset, "model": "linear", "epochs": 1, "num_workers": 2, "partition": "iid"}
+    flags |= {"wrong_labels": "relabel", "threads": 1, "quiet": True}
+    flags |= {"results_dir": options.results_dir, "run_name": "run"}
+    shutil.rmtree(Path(options.results_dir, "run"), ignore_errors=True)
+    run = open_finished_run(make_config(PruningConfig, flags))
+    record = check_with_network(prepare_check(run), judge)
+    by_id_n = record.ids_m[:n].argsort()
+    results: dict = {"judge": compare(record.judgement.suggested_m[by_id_n])}
     if draw == 0:
         features_nF = compute_features(run.job, judge)[by_id_n]
         results["largest"] = int(np.bincount(group_similar_images(features_nF, given_m[:n]).group_m).max())

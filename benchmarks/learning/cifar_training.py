@@ -10,7 +10,6 @@ from typing import NamedTuple
 from unittest import mock
 
 from decentralized.benchmarks.cifar_arrays import register_images
-from decentralized.benchmarks.cifar_folders import write_images
 from decentralized.benchmarks.learning.from_random_weights import THIN
 from decentralized.benchmarks.stored_results import load_result
 from decentralized.training.runner import train_seeds
@@ -29,7 +28,6 @@ class Training(NamedTuple):
 
     flags: str
     images: int = 5000
-    dataset: str = "cifar10"  # or cifar100, or folder for CIFAR-10 as files
     validation_images: int = VALIDATION_IMAGES
 
 
@@ -65,11 +63,8 @@ def train_once(cifar: str, results: Path, name: str, training: Training) -> Accu
 
 def offer_images(cifar: str, results: Path, training: Training) -> list[str]:
     """Return the flags that read the images. Arrays get the name of the published data set, and so its augmentation."""
-    if training.dataset == "folder":
-        folder = write_images(cifar, results / f"images{training.images}", "clean", training.images, TEST_IMAGES)
-        return ["--dataset_path", str(folder)]
-    subset = f"{training.dataset}_clean"
+    subset = "cifar10_clean"
     register_images(cifar, subset, range(training.images), range(TEST_IMAGES), training.validation_images)
-    DATASETS[training.dataset] = DATASETS[subset]
+    DATASETS["cifar10"] = DATASETS[subset]
     unused_path = results / f"{subset}{training.images}"  # by which a command tells the subsets apart
-    return ["--dataset_name", training.dataset, "--dataset_path", str(unused_path)]
+    return ["--dataset_name", "cifar10", "--dataset_path", str(unused_path)]

@@ -2,8 +2,8 @@
 
     python -m benchmarks.learning.from_random_weights --images CIFAR    the same command continues
 
-A training whose name ends in -14 has the initial weights of format 14. "central" is a plain PyTorch loop with the same
-network, rates and total batch. Times are processor seconds of one thread, with the evaluations.
+"central" is a plain PyTorch loop with the same network, rates and total batch. Times are processor seconds of one
+thread, with the evaluations.
 """
 
 from __future__ import annotations
@@ -39,21 +39,17 @@ class Training(NamedTuple):
     is_central: bool = False
 
 
-OF_RESNETS = {
+TRAININGS = {
+    "squeezenet_bn": Training(10_000, "--model squeezenet_bn --epochs 3"),
+    "central": Training(10_000, "--model squeezenet_bn --epochs 3", is_central=True),
+    "squeezenet": Training(10_000, "--model squeezenet --epochs 3"),
+    "cnn_quick": Training(10_000, "--model cnn_quick --epochs 3"),
     "resnet18": Training(4000, "--model resnet18 --epochs 2 --num_workers 4"),
     "resnet50": Training(4000, "--model resnet50 --epochs 2 --num_workers 4 --image_size 16"),
     "thin_long": Training(5000, "--model resnet18 --epochs 40", is_thin=True),
     "thin_skewed": Training(5000, "--model resnet18 --epochs 3 --alpha 0.1", is_thin=True),
     "thin_all": Training(5000, "--model resnet18 --epochs 3 --mode all", is_thin=True),
     "thin_rate": Training(5000, "--model resnet18 --epochs 3 --lr 0.1 --momentum 0.9", is_thin=True),
-}
-TRAININGS = {
-    "squeezenet_bn": Training(10_000, "--model squeezenet_bn --epochs 3"),
-    "central": Training(10_000, "--model squeezenet_bn --epochs 3", is_central=True),
-    "squeezenet": Training(10_000, "--model squeezenet --epochs 3"),
-    "cnn_quick": Training(10_000, "--model cnn_quick --epochs 3"),
-    **OF_RESNETS,
-    **{f"{name}-14": training._replace(flags=f"{training.flags} --rules 14") for name, training in OF_RESNETS.items()},
     "digits_squeezenet_bn": Training(None, "--model squeezenet_bn --epochs 10"),
     "digits_resnet18": Training(None, "--model resnet18 --epochs 10"),
     "digits_resnet50": Training(None, "--model resnet50 --epochs 10"),

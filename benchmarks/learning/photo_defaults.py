@@ -2,10 +2,9 @@
 
     python -m benchmarks.learning.photo_defaults --cifar FOLDER --studies parts      the parts of the ResNets' recipe
     python -m benchmarks.learning.photo_defaults --cifar FOLDER --studies crops      from which length on crops pay
-    python -m benchmarks.learning.photo_defaults --cifar FOLDER --studies confirm    the defaults against format 16's
     python -m benchmarks.learning.photo_defaults --cifar FOLDER --studies skew       remedies for skewed shards
 
-The first two choose on validation images. The others have other seeds, and report test images. Unless a row says
+The first two choose on validation images. The last has other seeds, and reports test images. Unless a row says
 otherwise, eight workers on a ring learn 5,000 images at alpha 0.8.
 """
 
@@ -49,17 +48,6 @@ LENGTHS = {  # the network and its epochs, with the seeds
     ("thin", 20): CHOOSING_SEEDS[:1],
 }
 THIN = "--model thin --epochs 4"
-FULL = "--epochs 2 --num_workers 4"
-CONFIRMED = {  # the training, with the seeds
-    "thin, 4 epochs": (Training(THIN), (11, 12)),
-    "at alpha 0.1": (Training(f"{THIN} --alpha 0.1"), (11, 12)),
-    "all-to-all": (Training(f"{THIN} --mode all"), (11,)),
-    "16 workers": (Training(f"{THIN} --num_workers 16"), (11,)),
-    "100 classes": (Training(THIN, dataset="cifar100"), (11,)),
-    "40 epochs": (Training("--model thin --epochs 40"), (11,)),
-    "resnet18": (Training(f"--model resnet18 {FULL}", 4000, "folder"), (11,)),
-    "resnet50 at 16 pixels": (Training(f"--model resnet50 {FULL} --image_size 16", 4000, "folder"), (11,)),
-}
 SKEW_SEEDS = (11, 12, 13)
 SKEW_IMAGES = 8000
 REMEDIES = (
@@ -91,18 +79,6 @@ def compare_augmentations(train: Train) -> Report:
         yield [model, epochs, len(seeds), *cells]
 
 
-def compare_formats(train: Train) -> Report:
-    """Yield the test accuracy of each seed with the defaults of format 16, and with today's."""
-    yield Table(["training", "--rules 16", "default", "difference", "time ratio"])
-    for name, (training, seeds) in CONFIRMED.items():
-        old = repeat(train, training._replace(flags=f"{training.flags} --rules 16"), seeds)
-        new = repeat(train, training, seeds)
-        accuracies = [", ".join(f"{100 * run.test:.1f}" for run in runs) for runs in (old, new)]
-        gain = fmean(run.test for run in new) - fmean(run.test for run in old)
-        time_ratio = sum(run.seconds for run in new) / sum(run.seconds for run in old)
-        yield [name, *accuracies, f"{100 * gain:+.1f}", f"{time_ratio:.2f}"]
-
-
 def compare_remedies(train: Train) -> Report:
     """Yield the test accuracies of cnn_quick with its own defaults."""
     yield Table(["flags", "mean", "by seed"])
@@ -112,11 +88,11 @@ def compare_remedies(train: Train) -> Report:
         yield [flags, format_mean(run.test for run in runs), by_seed]
 
 
-STUDIES = {"parts": compare_parts, "crops": compare_augmentations, "confirm": compare_formats, "skew": compare_remedies}
+STUDIES = {"parts": compare_parts, "crops": compare_augmentations, "skew": compare_remedies}
 
 
 class Options(OwnOptions):
-    cifar: str = option("", "folder with cifar10.npz and cifar100.npz (benchmarks/cifar_arrays.py)")
+    cifar: str = option("", "folder with cifar10.npz (benchmarks/cifar_arrays.py)")
     studies: tuple[str, ...] = option(tuple(STUDIES), "what to measure", names=STUDIES)
     results_dir: str = option("results/benchmarks/photo_defaults", "where the results are stored")
 

@@ -44,10 +44,10 @@ def measure_choices(stage1: Stage1) -> dict[str, float]:
     sound_ids = ids[~torch.isin(ids, torch.tensor(stage1.job.corruption["flipped"]))]
     share = len(sound_ids) / len(ids)
     summaries = {"all samples": stage1.summary}
-    for scope, selection in (("worker", "influence"), ("global", "influence"), ("global", "cover")):
-        config = dataclasses.replace(stage1.config, prune_scope=scope, selection=selection)
+    for scope in ("worker", "global"):
+        config = dataclasses.replace(stage1.config, prune_scope=scope, selection="cover")
         variant = dataclasses.replace(stage1, config=config)
-        summaries[f"{scope}, {selection}"], _ = run_stage2(variant, "if", share)
+        summaries[f"{scope}, cover"], _ = run_stage2(variant, "if", share)
     plan = resolve_plan(variant, Stage2(Origin("if", share), sound_ids))
     plan = dataclasses.replace(plan, run_dir=stage1.folder / "stage2_exact")
     summaries[EXACT], _ = train_by_plan(variant, plan, reuse=False)

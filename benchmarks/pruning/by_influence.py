@@ -1,4 +1,4 @@
-"""Compare the default pruning with all samples, its controls, the former default, and what a user would do instead.
+"""Compare the default pruning with all samples, its controls, and what a user would do instead.
 
     python -m benchmarks.pruning.by_influence --model mlp --flip_labels 0.2 --flip_kind pairs
     python -m benchmarks.pruning.by_influence --dataset_path DATA --rivals corrected     any flags of main_pruned.py
@@ -35,14 +35,12 @@ from decentralized.benchmarks.pruning.cleanlab_filter import filter_samples
 from decentralized.benchmarks.tables import Table
 from decentralized.pruning.choosing.kept_samples import select_kept_samples
 from decentralized.pruning.jobs.refitted_models import refit_model
-from decentralized.pruning.legacy import choose_former_default
 from decentralized.training.core.data_split import split_data
 from decentralized.training.scoring.stage1 import Stage1, open_stage1
 from decentralized.training.setup.build import build_on_split
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.digest import digest_tensors
 from decentralized.utils.registry import AUTO, INFLUENCE, RANDOM_SCORES, Share
-from decentralized.utils.stored.formats import Rules
 from decentralized.utils.stored.run_files import read_json, write_json
 from decentralized.utils.stored.tensor_files import load_tensor
 
@@ -81,7 +79,7 @@ def main(options: Options) -> Report:
             results[share][name].append(value)
             yield {"settings": config.changing_results(), "results": results}
 
-    controls = ("all", RANDOM_SCORES, "former", "refitted")
+    controls = ("all", RANDOM_SCORES, "refitted")
     yield Table(["kept", "choice", "mean in %", *(f"minus {control}" for control in controls)])
     for share, values in results.items():
         for name, values_S in values.items():
@@ -101,9 +99,6 @@ def measure_choices(
         yield str(share), "all", stage1.summary["test_accuracy"]
         for method in options.scores:
             yield str(share), method, measure_kept(stage1, select_kept_samples(stage1, method, share))
-    for share in options.shares:
-        former = select_by(stage1, choose_former_default(Rules.before("has_triage"), share, has_consensus=True))
-        yield str(share), "former", measure_kept(stage1, select_kept_samples(former, "if", share))
     sound_ids = select_kept_samples(stage1, "if", AUTO)
     yield AUTO, "share of if", len(sound_ids) / len(stage1.job.train_ids)
     for rival in options.rivals:
@@ -160,11 +155,6 @@ def train_on_checked(stage1: Stage1, is_fine_tuning: bool) -> float:
     job = build_on_split(config, split, stage1.job.execution)
     job = dataclasses.replace(job, samples=stage1.job.samples, test_samples=stage1.job.test_samples)  # scaled alike
     return train_and_test(job)
-
-
-def select_by(stage1: Stage1, selection: str) -> Stage1:
-    """Return the same run with another ``--selection``."""
-    return dataclasses.replace(stage1, config=dataclasses.replace(stage1.config, selection=selection, train_ratio=1))
 
 
 if __name__ == "__main__":

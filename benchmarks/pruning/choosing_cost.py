@@ -3,7 +3,7 @@
     python -m benchmarks.pruning.choosing_cost --cifar FOLDER
 
 benchmarks/pack_cifar.py fills FOLDER. An epoch counts only the steps, without evaluations. Half of it is timed before
-the choice, and half after it. Further flags are those of main_pruned.py, such as --rules 16.
+the choice, and half after it. Further flags are those of main_pruned.py.
 """
 
 from __future__ import annotations

@@ -12,14 +12,18 @@ from 0.5 to 0.1 points on SemEval, from 2.4 to 1.8 on TREC, and from 4.4 to 1.4 
 from __future__ import annotations
 
 import dataclasses
+from functools import partial
 from unittest import mock
+
+from torch import Tensor
 
 from decentralized.benchmarks.harness import POSITIVE, FurtherOptions, Report, benchmark, option
 from decentralized.benchmarks.pruning.checked_rivals import draw_checks, measure_correction, read_true_labels
 from decentralized.benchmarks.tables import Table
-from decentralized.training.core.prepared_job import Job
+from decentralized.training.labels.refit import checked_correction
 from decentralized.training.scoring.stage1 import open_finished_run
 from decentralized.utils.config.pruning_flags import PruningConfig
+from decentralized.utils.random import derive_seed, draw_folds
 
 
 class Options(FurtherOptions):
@@ -38,13 +42,18 @@ def main(options: Options) -> Report:
     run = open_finished_run(dataclasses.replace(config, checked_labels=checks))
     results = []
     for draw in range(options.draws):
-        with mock.patch.object(Job, "seed_of_folds", draw):
+        with mock.patch.object(checked_correction, "draw_folds", partial(draw_other_folds, draw)):
             results.append(measure_correction(run, true_labels))
 
     yield Table(["result", "draws", "range"])
     for name in ("right labels after", "refitted", "corrected"):
         values = [100 * result[name] for result in results]
         yield [name, " ".join(f"{value:.1f}" for value in values), f"{max(values) - min(values):.1f}"]
+
+
+def draw_other_folds(draw: int, samples: int, folds: int, seed: int) -> Tensor:
+    """Return the folds of one draw, in place of those of the run's seed."""
+    return draw_folds(samples, folds, derive_seed(seed, "draw", draw))
 
 
 if __name__ == "__main__":

@@ -40,7 +40,7 @@ class Pruning(NamedTuple):
 
     method: str
     share: float = 0.6
-    selection: str = "influence"
+    selection: str = "triage"
     steps: float = 1.0  # as a share of those of stage 1
     is_distilled: bool = False
 

@@ -4,7 +4,7 @@
     python -m benchmarks.pruning.influential_half --cifar FOLDER --settings worst --seeds 101
 
 Settings and seeds can run side by side. Stage 2 starts anew, with the steps of stage 1 unless a row says otherwise.
-"Format 17" is the cover, on the same stage 1. "Margin" gives triage one minus the margin in place of IF's sizes.
+"Margin" gives triage one minus the margin in place of IF's sizes.
 "No border" keeps the influential samples of small data too. "Five folds" gives IF's sizes the fewest folds of a team.
 Each seed is an ordinary run. With cifar_command.py, --stage1_dir and --sweep, main_pruned.py draws the setting shares.
 """
@@ -40,10 +40,9 @@ from decentralized.utils.config.parser import parse
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.errors import UsageError
 from decentralized.utils.registry import DATASETS, RANDOM_SCORES
-from decentralized.utils.stored.formats import Rules
 from decentralized.utils.stored.pruning_sentences import format_share
 
-ALL, FORMER, MARGIN, NO_BORDER, FEW_FOLDS = "noprune", "format 17", "margin", "no border", "five folds"
+ALL, MARGIN, NO_BORDER, FEW_FOLDS = "noprune", "margin", "no border", "five folds"
 SEEDS = (101, 102, 103)  # which have chosen nothing
 
 
@@ -73,11 +72,6 @@ class Setting(NamedTuple):
     run: str = ""  # the setting whose stage 1 it shares
 
 
-def compare_with_former(*shares: float) -> tuple[Choice, ...]:
-    """Return IF under both rules."""
-    return tuple(Choice(method, share) for share in shares for method in ("if", FORMER))
-
-
 BY_IF = (Choice("if"), Choice("random"))
 RIVALS = (
     *(Choice(method) for method in ("dice", "delete", RANDOM_SCORES, MARGIN)),
@@ -85,7 +79,8 @@ RIVALS = (
 )
 SHARES = tuple(Choice(method, share) for share in (0.9, 0.7, 0.3) for method in ("if", "random"))
 SHORTER = (Choice("if", has_half_of_steps=True), Choice(ALL, 1.0, has_half_of_steps=True))
-OF_CIFAR, OF_OTHERS = compare_with_former(0.8, 0.5), compare_with_former(0.6, 0.2)
+OF_CIFAR = (Choice("if", 0.8), Choice("if", 0.5))
+OF_OTHERS = (Choice("if", 0.6), Choice("if", 0.2))
 OF_SMALL = (*OF_OTHERS, Choice(NO_BORDER, 0.6), Choice(NO_BORDER, 0.2))
 OF_SMALL_CIFAR = (*OF_CIFAR, Choice(NO_BORDER, 0.8), Choice(NO_BORDER, 0.5))
 QUICK = "--model cnn_quick --augment flip --epochs 8"
@@ -96,7 +91,7 @@ SETTINGS = {
     "shares": Setting("whole", "--model resnet_quick", SHARES, seeds=1, run="all"),
     "shorter": Setting("whole", "--model resnet_quick", SHORTER, seeds=1, run="all"),
     "long": Setting("whole", "--model resnet_quick --epochs 35", BY_IF, seeds=1),
-    "worst": Setting("cifar10_worst", QUICK, (*BY_IF, Choice(FORMER), *RIVALS), seeds=3),
+    "worst": Setting("cifar10_worst", QUICK, BY_IF + RIVALS, seeds=3),
     "one_person": Setting("cifar10_one_person", QUICK, OF_CIFAR),
     "pairs": Setting("cifar10_clean", f"{QUICK} --flip_labels 0.2 --flip_kind pairs", OF_CIFAR),
     "skewed": Setting("cifar10_clean", f"{QUICK} --alpha 0.1", (*OF_CIFAR, Choice(FEW_FOLDS))),
@@ -178,10 +173,6 @@ def measure_choice(open_run: Callable[[], Stage1], choice: Choice) -> float:
     stage1 = open_run()
     if choice == Choice(ALL, 1.0):
         return stage1.summary["test_accuracy"]
-    if choice.method == FORMER:
-        execution = dataclasses.replace(stage1.job.execution, rules=Rules.before("has_influential_triage"))
-        former = dataclasses.replace(stage1, job=dataclasses.replace(stage1.job, execution=execution))
-        return retrain(stage1, select_kept_samples(former, "if", choice.share))
     if choice.method == NO_BORDER:
         with mock.patch.multiple(influential, FEWEST_KEPT=0, FEWEST_OF_CLASS=0):
             return retrain(stage1, select_kept_samples(stage1, "if", choice.share))

@@ -1,7 +1,6 @@
 """Processor seconds for the features of a frozen text encoder, against a plain loop over texts sorted by length.
 
     python -m benchmarks.speed.text_features --dataset_path TEXTS
-    python -m benchmarks.speed.text_features --dataset_path TEXTS --rules 11    pads all texts to the longest
 
 The loop passes batches of 32 texts to the same network, each padded to its longest text. Both use one thread and take
 turns. Our time includes the probes and the writing of the cache. Further flags are those of main.py.
@@ -34,7 +33,7 @@ class Options(FurtherOptions):
     runs: int = option(3, "turns of both", POSITIVE)
 
 
-def time_features(model: nn.Module, tokens_nT: Tensor, test_tokens_mT: Tensor, rules: int) -> float:
+def time_features(model: nn.Module, tokens_nT: Tensor, test_tokens_mT: Tensor) -> float:
     """Return the processor seconds that a run with an empty cache needs for its features."""
     samples, test_samples = (
         TokenSamples(tokens, torch.zeros(len(tokens)), torch.zeros(1), torch.ones(1))
@@ -42,7 +41,7 @@ def time_features(model: nn.Module, tokens_nT: Tensor, test_tokens_mT: Tensor, r
     )
     with tempfile.TemporaryDirectory() as cache, mock.patch.dict(os.environ, XDG_CACHE_HOME=cache):
         start = time.process_time()
-        freeze_network(model, samples, test_samples, torch.arange(len(tokens_nT)), threads=1, quiet=True, rules=rules)
+        freeze_network(model, samples, test_samples, torch.arange(len(tokens_nT)), threads=1, quiet=True)
         return time.process_time() - start
 
 
@@ -69,7 +68,7 @@ def main(options: Options) -> Report:
     yield Table(["turn", "features", "sorted loop", "ratio"])
     ratios = []
     for turn in range(1, options.runs + 1):
-        own_seconds = time_features(model, data.inputs_n, data.test_inputs_m, config.rules_in_force)
+        own_seconds = time_features(model, data.inputs_n, data.test_inputs_m)
         loop_seconds = time_sorted_loop(model, tokens_kT, lengths_k)
         ratios.append(own_seconds / loop_seconds)
         yield [turn, f"{own_seconds:.1f} s", f"{loop_seconds:.1f} s", f"{ratios[-1]:.2f}"]

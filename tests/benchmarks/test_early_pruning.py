@@ -45,10 +45,10 @@ def test_both_commands_are_compared_and_stored(words, tmp_path, monkeypatch, cap
     assert early_pruning.main(words) == 0 and read_rows(capsys) == rows
 
 
-def test_both_checks_find_the_wrong_labels(words, tmp_path, capsys):
+def test_the_brief_check_finds_the_wrong_labels(words, tmp_path, capsys):
     words += ["--results_dir", tmp_path, *"--labels worst --seeds 1 --models mlp --lengths 8".split()]
     assert brief_check.main(words) == 0
-    assert [(row[4], row[5], row[8]) for row in read_rows(capsys)] == [("7", "1.000", "12"), ("2", "1.000", "12")]
+    assert [(row[4], row[7]) for row in read_rows(capsys)] == [("1.000", "12")]
 
 
 def test_choosing_is_timed_for_both_sources(words, tmp_path, monkeypatch, capsys):
