@@ -163,11 +163,11 @@ def load_ekfac() -> Any:
     return EkfacInfluence
 
 
-def score_with_pydvl(layer: LastLayer, damping: float, batch_size: int | None = None) -> Tensor:
+def score_with_pydvl(layer: LastLayer, damping: float) -> Tensor:
     """Return what :func:`score_with_ekfac` returns, computed by pyDVL. ``damping``: delta as a share of the mean
     eigenvalue. Raises :class:`UsageError` for losses that pyDVL does not know."""
     ekfac_class = load_ekfac()
-    batch_size = batch_size or min(1024, max(1, PYDVL_FLOATS // layer.head.weight.numel()))
+    batch_size = min(1024, max(1, PYDVL_FLOATS // layer.head.weight.numel()))
     is_weighted = layer.train_weights is not None and bool((layer.train_weights != 1).any())
     if layer.has_own_loss or layer.train_curvatures is not None or is_weighted:
         raise UsageError("--if_backend pydvl supports only cross-entropy without class weights: remove the flag.")

@@ -86,8 +86,7 @@ DIGITS = 0.05  # of what a line of measurements says, at least
 
 def recognize(path: str, text_column: str | None = None, label_column: str | None = None) -> str:
     """Return the data set that reads the path, and say so in a line. ``text_column`` and ``label_column``: how the user
-    calls the columns with texts and labels. Raises UsageError where there is
-    none, or where there are several."""
+    calls the columns with texts and labels. Raises UsageError where there is none, or where there are several."""
     if not path:
         raise UsageError("--dataset_path is empty: give a folder or a file, or remove the flag")
     place = Path(os.path.abspath(os.path.expanduser(path)))
@@ -355,7 +354,7 @@ def _has_classes(table: Table) -> bool:
     names = (*roles.labels, *roles.other_labels)
     if SURE_LABELS & set(map(plain_name, names)):
         return True
-    return any(not np.isfinite(numbers(table.cells[name])[0]).any() for name in names)
+    return any(not np.isfinite(numbers(table.cells[name])).any() for name in names)
 
 
 def _is_prose(file: Path) -> bool:

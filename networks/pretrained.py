@@ -1,7 +1,7 @@
 """``--pretrained``: the start from torchvision's ImageNet weights.
 
-The head is not loaded, and neither is a first convolution with another kernel: before format 11, ResNets had one for
-small images. Where that layer is loaded, the model's ``pixels`` give the mean and deviation of each channel.
+The head is not loaded, and neither is a first convolution with another kernel, such as that of a ResNet for small
+images. Where that layer is loaded, the model's ``pixels`` give the mean and deviation of each channel.
 """
 
 from __future__ import annotations

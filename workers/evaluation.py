@@ -72,11 +72,9 @@ def losses_of_each(engine: Engine, rows_RD: Tensor, samples: Samples, ids_m: Ten
 
 
 @torch.no_grad()
-def predictions(
-    engine: Engine, rows_RD: Tensor, samples: Samples, ids_m: Tensor, batch_size: int | None = None
-) -> Tensor:
+def predictions(engine: Engine, rows_RD: Tensor, samples: Samples, ids_m: Tensor) -> Tensor:
     """What each row makes of each sample, as the task's :meth:`Task.kept`: [R, m, ...]."""
-    return torch.cat(_evaluate(engine, rows_RD, samples, ids_m, batch_size, samples.task.kept), 1)
+    return torch.cat(_evaluate(engine, rows_RD, samples, ids_m, None, samples.task.kept), 1)
 
 
 @torch.no_grad()

@@ -35,7 +35,7 @@ A = TypeVar("A", bound=Arrays)
 FEW, ADVISED = 100, 200  # checked validation samples
 FEWEST_PICKED = 20  # so many checked labels never all differ from the cheap ones by chance
 NO_CLASS = f"to remove samples instead, write yes in the column {LEAVE_OUT} of a sheet"
-OUTDATED_NOTES = (NoteKind.DRAWN_TEST, NoteKind.VALIDATION_AS_TEST, NoteKind.SHARED_COPIES)
+OUTDATED_NOTES = (NoteKind.DRAWN_TEST, NoteKind.VALIDATION_AS_TEST, NoteKind.SHARED_COPIES, NoteKind.SHARED_GROUPS)
 
 
 def apply_checked_rows(data: A, rows: Sequence[CheckedRow]) -> A:
@@ -124,9 +124,7 @@ def match_rows(data: Arrays, rows: Sequence[CheckedRow]) -> dict[int, CheckedRow
     return rows_by_place
 
 
-def divide_samples(
-    data: A, labels_s: Tensor, asked_s: np.ndarray, cheap_labels: Mapping[str, str | None]
-) -> A:
+def divide_samples(data: A, labels_s: Tensor, asked_s: np.ndarray, cheap_labels: Mapping[str, str | None]) -> A:
     """Return the data in their parts. ``asked_s``: train, val, test, unused, leave_out, or '' for val or test."""
     source_s = np.array([*data.sources, *data.test_sources], dtype=object)
     name_s = np.array(data.task.names, dtype=object)[labels_s.numpy()]
@@ -148,8 +146,7 @@ def divide_samples(
 
     unused_k = np.flatnonzero(is_checked_s & (part_s == "unused"))
     unused = {source_s[k]: (name_s[k], "test" if is_unseen_s[k] else "train") for k in unused_k}
-    outdated = (*OUTDATED_NOTES, NoteKind.SHARED_GROUPS)
-    reader_notes = [note for note in data.notes if get_kind(note) not in outdated]
+    reader_notes = [note for note in data.notes if get_kind(note) not in OUTDATED_NOTES]
     place_n = torch.from_numpy(np.flatnonzero(np.isin(part_s, ["train", "val"])))
     place_m = torch.from_numpy(np.flatnonzero(part_s == "test"))
     return dataclasses.replace(

@@ -96,11 +96,11 @@ def read_checked_labels(config: Config) -> CheckedLabels:
     if table is None and (of_files := read_file_column(name, config.dataset_name, config.dataset_path, options)):
         return CheckedLabels(config, of_files, name, frozenset(row.source for row in of_files))
     column = find_checked_column(name, table)
-    rows = _read_rows(name, table, column, options)
+    rows = _read_rows(name, table, column)
     if table and rows:  # they tell abstentions from classes, so the cheap labels are settled again
         classes = [row.checked for row in rows if not row.is_left_out]
         table = table.annotate(replace(options, checked_column=column, checked_classes=classes))
-        rows = _read_rows(name, table, column, options)
+        rows = _read_rows(name, table, column)
     table_rows = frozenset(table.cells.index if table else ())
     left_out = tuple(row for row in rows or () if row.is_left_out)
     rows = rows and [row for row in rows if not row.is_left_out]
@@ -108,7 +108,7 @@ def read_checked_labels(config: Config) -> CheckedLabels:
     return CheckedLabels(config, rows, column, table_rows, missing, has_table=table is not None, left_out=left_out)
 
 
-def _read_rows(name: str, table: UserTable | None, column: str | None, options: ReadOptions) -> list[CheckedRow] | None:
+def _read_rows(name: str, table: UserTable | None, column: str | None) -> list[CheckedRow] | None:
     if table and column:
         return read_column(table, column)
     return None if name == VAL else read_sheet(name, table)

@@ -105,12 +105,11 @@ def _request_roles(dataset_name: str, path: Path, options: ReadOptions) -> RoleR
     if dataset_name == "table":
         return request_features(options)
     if dataset_name == "text":
-        is_saved = is_saved_dataset(path)
-        return RoleRequest("texts", options) if is_saved or has_text_tables(path) else None
+        return RoleRequest("texts", options) if is_saved_dataset(path) or has_text_tables(path) else None
     kind = {IMAGES.dataset: IMAGES, AUDIO.dataset: AUDIO}.get(dataset_name)
     if kind is None:
         return None
-    if names := list_media_columns(path, kind, options):
+    if names := list_media_columns(path, kind):
         return RoleRequest("media", options, media=names[:1]) if options.checked_column else None  # only checks need it
     has_files = path.is_dir() and bool(find_files(path, kind.suffixes)[0])
     return RoleRequest("pixels", options) if kind is IMAGES and not has_files else None

@@ -187,7 +187,7 @@ def _say_soft_labels(tables: Sequence[Table], parts: Sequence[str], labels: Sequ
     if is_train_R.all():
         return []
     columns = [table.cells[label] for table, label in zip(tables, labels, strict=True)]
-    values_R, _ = numbers(pd.concat(map(write_cells, columns), ignore_index=True))
+    values_R = numbers(pd.concat(map(write_cells, columns), ignore_index=True))
     is_known_R = ~np.isnan(values_R)
     if not are_soft_labels(values_R[is_train_R & is_known_R], values_R[~is_train_R & is_known_R]):
         return []

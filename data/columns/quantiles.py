@@ -9,8 +9,7 @@ Legend: R values, G points of the grid.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Generator, Sequence
-from typing import Any
+from collections.abc import Generator, Sequence
 
 import numpy as np
 
@@ -33,13 +32,13 @@ def count_on_grid(values_R: np.ndarray) -> np.ndarray:
     return np.bincount(ZERO + signed_R, minlength=len(GRID_G))
 
 
-def measure_scale(parts: Sequence[np.ndarray], add: Callable[[list[np.ndarray]], Any] = sum) -> Scale:
+def measure_scale(parts: Sequence[np.ndarray]) -> Scale:
     """Return the scale of the values of all owners, as float32 holds them. Where the quartiles are equal, the spread is
-    the usual distance of the other values; that of a constant is 1. ``add``: what sums their histograms."""
+    the usual distance of the other values; that of a constant is 1."""
     search = search_scale(parts)
     histograms = next(search)
     while True:
-        count_G = add(histograms)
+        count_G = np.sum(histograms, axis=0)
         try:
             histograms = search.send(count_G)
         except StopIteration as end:

@@ -53,18 +53,18 @@ class LabelledRows:
     test_owners: tuple[str, ...]
     skipped: tuple[str, ...]
     notes: list[str]
-    digest_R: np.ndarray | None = None
+    digest_R: np.ndarray
     group_name_R: np.ndarray | None = None  # '' where a row names no group
     has_given_test: bool = False
 
-    def get_training_digests(self) -> Tensor | None:
+    def get_training_digests(self) -> Tensor:
         """Return the digests of the training and validation rows, for ``Arrays.digest_n``."""
-        return None if self.digest_R is None else torch.from_numpy(self.digest_R[self.part_R != "test"])
+        return torch.from_numpy(self.digest_R[self.part_R != "test"])
 
 
 def label_rows(
-    sources: Sequence[Source], columns: Sequence[Column], group: str | None, where: str, values: Values | None = None,
-) -> LabelledRows:  # fmt: skip
+    sources: Sequence[Source], columns: Sequence[Column], group: str | None, where: str, values: Values | None = None
+) -> LabelledRows:
     """Keep the rows that have a label, and give each its target, its part (train, val or test), group and owner.
 
     ``group`` is the column of the groups, which may be the owner column. ``where`` names the tables in errors.
@@ -91,8 +91,7 @@ def label_rows(
     if group_column is not None:
         group_name_R = read_as_categories(tables, group_column)[kept_R]
         group_R = number_groups(group_name_R)
-        if digest_R is not None:
-            digest_R = digest_groups(group_name_R, digest_R)
+        digest_R = digest_groups(group_name_R, digest_R)
 
     # 3. Split the rows as the tables say. Draw test rows if they name none.
     is_from_data_frame = sources[0].names is not None
@@ -107,7 +106,7 @@ def label_rows(
     has_given_test = "test" in part_R
     if not has_given_test:
         targets_R, task, _ = encode_targets(labels_R, label_columns, part_R != "test", is_in_text_order)
-        strata_R = task.strata(targets_R) if digest_R is None else holdout.choose_strata(task, targets_R)
+        strata_R = holdout.choose_strata(task, targets_R)
         part_R, draw_note = draw_test_rows(part_R, strata_R, group_R, digest_R)
         notes.append(draw_note)
     is_test_R = part_R == "test"

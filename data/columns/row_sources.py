@@ -83,7 +83,6 @@ def prepare_sources(sources: Sequence[Source], request: RoleRequest) -> tuple[li
     The columns of checked labels are gone, so that nothing that a reader does can depend on them."""
     options = request.options
     sources, notes = annotate_sources(sources, request)
-    label_names = request.label_names
     label_names = request.named_labels or decide_roles([source.table for source in sources], request).labels
     if request.kind == "features":
         left_out = [*request.list_stated(LEFT_OUT), *list_ignored(options), options.checked_column or ""]
@@ -131,8 +130,7 @@ def _find_tables(folder: Path) -> tuple[list[Path], list[str]]:
     """Return the tables of a folder with the texts about them, and notes. ARFF and .data count without others, and so
     do JSON, Arrow and packed files."""
     files, others = find_files(folder, frozenset((*table_files.SUFFIXES, *table_files.RARE_SUFFIXES)))
-    names = files + others
-    names, notes = leave_out_runs(folder, names)
+    names, notes = leave_out_runs(folder, files + others)
     usual = set(files)
     candidates = [Path(name) for name in names if not is_about(name)]
     tables = table_files.choose_tables(file for file in candidates if str(file) in usual)

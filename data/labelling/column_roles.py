@@ -136,7 +136,7 @@ def decide_roles(tables: Sequence[Table], request: RoleRequest, row_names: Seque
     bookkeeping = _list_bookkeeping(export, [name for name in free if name != part]) if export else ()
     free = [name for name in free if name not in bookkeeping]
     if request.kind == "pixels":
-        contents = _find_pixels(free, options)
+        contents = _find_pixels(free)
     else:
         contents = find_names(names if options.text_column else free, request.content_names)[:1]
         owner = owner or find_name(free, OWNER_COLUMNS if request.kind == "texts" else ())
@@ -261,7 +261,7 @@ def list_part_candidates(names: Iterable[str]) -> list[str]:
     return [name for name in names if plain_name(name) in PART_COLUMNS]
 
 
-def _find_pixels(names: Sequence[str], options: ReadOptions) -> tuple[str, ...]:
+def _find_pixels(names: Sequence[str]) -> tuple[str, ...]:
     """Return the column with all pixels of an image, or the column of each pixel."""
     if whole := find_names(names, ["pixels"]):
         return whole

@@ -27,9 +27,7 @@ from decentralized.utils.errors import UsageError
 NO_CLASS = re.compile(r"_.*_")  # folders that are none: the _background_noise_ of Speech Commands
 
 
-def labelled_files(
-    path: Path, kind: Kind, label_column: str | None = None, may_have_one_class: bool = False
-) -> Found:
+def labelled_files(path: Path, kind: Kind, label_column: str | None = None, may_have_one_class: bool = False) -> Found:
     """The files of ``path`` with their labels and parts: those for training (and validation) first, then those for
     testing, each by label and path. ``label_column``: of a table that names them. Raises UsageError where that is not
     clear, with what to do."""
@@ -51,7 +49,7 @@ def labelled_files(
     alike = len({re.sub(r"\d+$", "", name) for name in folders}) == 1  # fold1, fold2: a table may know the classes
     alike |= all(map(find_parts, folders))  # train_images, test_images
     has_parts = any(sample.part for sample in found.samples)
-    folder_parts = name_all_parts(folders) if not has_parts else {}
+    folder_parts = {} if has_parts else name_all_parts(folders)
     if folder_parts:
         found.samples = [replace(one, part=folder_parts.get(one.label, "")) for one in found.samples]
     may_use_tables = not folders or alike or bool(folder_parts) or label_column is not None
@@ -91,14 +89,12 @@ def _walk(path: Path, kind: Kind) -> Found:
     """All files, with the labels and parts that folders name."""
     folders, others = entries(path)
     parts = [(folder, PARTS[folder.name.lower()]) for folder in folders if folder.name.lower() in PARTS]
-    longer = _find_longer_parts(folders)
-    parts += longer.items()
+    parts += _find_longer_parts(folders).items()
     if all(part != "train" for _, part in parts):
         return _classes(path, "", kind)
     found = Found([], others, notes=say_parts({folder.name: part for folder, part in parts}))
     for folder, part in parts:
-        unpacked = _skip_repeated_name(folder)
-        inner = _classes(unpacked, part, kind)
+        inner = _classes(_skip_repeated_name(folder), part, kind)
         found.samples += inner.samples
         found.others += inner.others
         found.skipped += inner.skipped
@@ -206,7 +202,7 @@ def _label_without_tables(found: Found, kind: Kind, folder_parts: Mapping[str, s
     """Label the files by their folders, or else by their names, and return whether these give labels. ``folder_parts``:
     the part of each folder, if all have names such as train_images."""
     has_folders = any(sample.label for sample in found.samples)
-    if (folder_parts or not has_folders) and _label_by_name(found, kind):
+    if (folder_parts or not has_folders) and _label_by_name(found):
         found.notes += say_parts(folder_parts)
         return True
     if not has_folders:
@@ -223,7 +219,7 @@ def _label_without_tables(found: Found, kind: Kind, folder_parts: Mapping[str, s
     return True
 
 
-def _label_by_name(found: Found, kind: Kind) -> bool:
+def _label_by_name(found: Found) -> bool:
     """Label the files by what their names begin with, as 7_anna_2.wav or cat.12.jpg do. Return whether all do."""
     names = [re.match(r"\d+(?=[\W_])|[^\W\d_]+", get_stem(sample.file)) for sample in found.samples]
     counts = Counter(name.group() if name else "" for name in names)

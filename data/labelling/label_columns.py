@@ -90,7 +90,7 @@ def join_label_columns(cells: pd.DataFrame, names: Sequence[str]) -> list[str] |
     are_annotators = len(find_columns(columns, OF_EACH_ANNOTATOR)) == len(names)
     if not are_annotators and len(read_flags(columns, may_be_constant=True).columns) == len(names):
         return None
-    values_RK = np.stack([np.minimum(*(numbers(columns[name], mark)[0] for mark in ".,")) for name in names], 1)
+    values_RK = np.stack([np.minimum(*(numbers(columns[name], mark) for mark in ".,")) for name in names], 1)
     is_known_R = ~np.isnan(values_RK).all(1)
     if not are_annotators and is_known_R.any() and are_probabilities(values_RK[is_known_R]):
         scores = (dict(zip(names, values_K, strict=True)) for values_K in values_RK.tolist())
@@ -113,11 +113,11 @@ def _do_columns_agree(columns: pd.DataFrame) -> bool:
 
 def has_words(column: pd.Series) -> bool:
     """Return whether no cell of a column is a number."""
-    return not any(np.isfinite(numbers(column, mark)[0]).any() for mark in ".,")
+    return not any(np.isfinite(numbers(column, mark)).any() for mark in ".,")
 
 
 def has_fractions(column: pd.Series) -> bool:
     """Return whether a column is of numbers, and some are not whole: they measure something."""
-    values_R = min((numbers(column, mark)[0] for mark in ".,"), key=lambda values: (~np.isfinite(values)).sum())
+    values_R = min((numbers(column, mark) for mark in ".,"), key=lambda values: (~np.isfinite(values)).sum())
     known_R = values_R[np.isfinite(values_R)]
     return len(known_R) > len(column) / 2 and bool((known_R != known_R.round()).any())

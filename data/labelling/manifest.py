@@ -34,7 +34,7 @@ from decentralized.utils.errors import UsageError
 
 def read_manifest(path: Path, options: ReadOptions, kind: Kind) -> Arrays:
     """The files that ``path``/manifest.csv names. Raises UsageError, in one line, for a row that cannot be right."""
-    table, of_cells, unlabelled = manifest_of(path / MANIFEST), list[str](), list[str]()
+    table = manifest_of(path / MANIFEST)
     check_column_flags(list(table.cells), options, "owner_column")
     if owner := decide_roles([table], RoleRequest("files", options)).owner:
         table = replace(table, cells=table.cells.drop(columns=owner).assign(group=table.cells[owner]))

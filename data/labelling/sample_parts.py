@@ -24,9 +24,7 @@ from decentralized.utils.process.notes import Note, NoteKind, get_fact
 TEST_SHARE = 0.2  # of each class, where nothing says which files are for testing
 
 
-def divide(
-    path: Path, found: Found, kind: Kind, by_hand: bool = True
-) -> None:
+def divide(path: Path, found: Found, kind: Kind, by_hand: bool = True) -> None:
     """See to it that each sample has a part and that there are tests, and leave out classes that nothing is learned of.
     ``by_hand``: parts are folders that people fill, so that other classes in one of them may be a slip. A draw of test
     samples needs their content: where ``found.needs_test`` is true, the reader calls :func:`draw_test_samples`."""

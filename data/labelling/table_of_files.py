@@ -240,7 +240,7 @@ def _find_file_rows(
 ) -> FileRows | None:
     """Return the rows that name files; None if no column does. Add to the ``notes``."""
     cells = table.cells
-    stems_of = {k: _list_stems(cells[k], stems) for k in cells}
+    stems_of = {k: find_stems(cells[k], stems) for k in cells}
     order = _list_file_columns(table, stems_of, stems)
     # Row numbers fit numbered files too, but they have no title or are shorter.
     order.sort(key=lambda k: (not any(cells[k].iloc[:1]), -cells[k].iloc[1:].map(len).sum()))
@@ -272,19 +272,14 @@ def _list_file_columns(table: Table, stems_of: dict[int, pd.Series], stems: set[
     return [k for k in columns if counts[k] > 1 and are_mostly_filled[k]] or columns
 
 
-def _list_stems(column: pd.Series, stems: set[str]) -> pd.Series:
-    return find_stems(column, stems)
-
-
 def _read_header(cells: pd.DataFrame, first_file: int, label_column: str | None) -> list[str]:
     """Return the names in the header above the row of the first file, or numbered ones if there is no header."""
-    above = first_file - 1
-    has_names = first_file > 0
-    if has_names:  # the first rows may name files that are not there
+    if first_file > 0:  # the first rows may name files that are not there
         wanted = [*_request_roles().label_names, *sample_list.PART_COLUMNS, *(label_column or "").split(",")]
         row, has_names = find_header(cells.iloc[:SAMPLE], list(filter(None, wanted)))
-        above = min(row, above)
-    return list(map(str, cells.iloc[above])) if has_names else [f"column {k + 1}" for k in cells]
+        if has_names:
+            return list(map(str, cells.iloc[min(row, first_file - 1)]))
+    return [f"column {k + 1}" for k in cells]
 
 
 def _read_parts(table: Table, header: list[str], parts: int | None, notes: list[str]) -> list[str]:

@@ -106,10 +106,10 @@ def read_pictures(files: list[str], options: ReadOptions) -> Decoded:
     return replace(decoded, notes=tuple(notes), reading=reading.record())
 
 
-def decode_as(files: list[str], reading: Reading, progress: bool = False) -> Decoded:
+def decode_as(files: list[str], reading: Reading) -> Decoded:
     """The images as ``reading`` says. Raises UsageError where none can be read, or where they differ in size and no
     size is given."""
-    return _decode_all(files, reading, progress, by_pixels=False)[0]
+    return _decode_all(files, reading, progress=False, by_pixels=False)[0]
 
 
 def decode_images(files: list[str], samples: SampleKind) -> tuple[list[str], Tensor]:

@@ -59,7 +59,7 @@ def _is_image(file: HeldFile) -> bool:
         return False
 
 
-def list_media_columns(path: Path, kind: Kind, options: ReadOptions) -> list[str]:
+def list_media_columns(path: Path, kind: Kind) -> list[str]:
     """Return the columns with files of this kind in the first table at a path that has any.
 
     Raises MissingPackage if the samples can only be in tables that need pyarrow, and it is not installed."""
@@ -93,7 +93,7 @@ def list_files_in_table(path: str) -> list[HeldFile]:
 
 def read_media_tables(path: Path, options: ReadOptions, kind: Kind) -> Arrays | None:
     """Read the files in the tables at a path; None where these have none of this kind."""
-    names = list_media_columns(path, kind, options)
+    names = list_media_columns(path, kind)
     if not names:
         return None
     kind = replace(kind, test_advice="to choose them, add a table test, or a column split")

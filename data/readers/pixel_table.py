@@ -100,7 +100,7 @@ def read_pixel_tables(path: Path, options: ReadOptions) -> Arrays | None:
         notes=(f"images are read from the pixels in {displayable(path.name)}", *notes),
         sources=tuple(source_R[train.numpy()]), test_sources=tuple(source_R[test.numpy()]),
         owners=owners, test_owners=test_owners,
-        digest_n=None if digest_R is None else torch.from_numpy(digest_R)[train],
+        digest_n=torch.from_numpy(digest_R)[train],
         val_n=torch.from_numpy(part_R == "val")[train] if has_given_validation else None, has_given_test=has_given_test,
     )  # fmt: skip
 

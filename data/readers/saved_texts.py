@@ -11,7 +11,6 @@ import pandas as pd
 from decentralized.data.core.file_search import listed, say_skipped
 from decentralized.data.labelling.part_names import name_part_keys
 from decentralized.data.tables.arrow_files import class_names, read_nested_columns
-from decentralized.data.tables.cell_style import USUAL_STYLE
 from decentralized.data.tables.nested_cells import hold_cells
 from decentralized.data.tables.separated_text import SAMPLE
 from decentralized.data.tables.table_files import Table
@@ -71,6 +70,5 @@ def _tabulate_arrow(folder: Path, arrow: Any) -> Table:
         if classes := named.get(name):
             values = [classes[value] if value is not None and 0 <= value < len(classes) else None for value in values]
         cells[name] = ["" if value is None else str(value).strip() for value in values]
-    nested = read_nested_columns(arrow, USUAL_STYLE)
-    cells |= {name: hold_cells(column).tolist() for name, column in nested.items()}
+    cells |= {name: hold_cells(column).tolist() for name, column in read_nested_columns(arrow).items()}
     return Table(folder, pd.DataFrame(cells, dtype=object), np.arange(arrow.num_rows), "")

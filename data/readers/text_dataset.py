@@ -56,16 +56,15 @@ def make_samples(found: Found, options: ReadOptions, where: str) -> Arrays:
     notes: list[str] = []
     if options.language:
         texts, notes = _cut_for_testing(texts, options.context)
-    rules = options.tokenizer
-    if rules == LEARNED:
+    if options.tokenizer == LEARNED:
         tokenizer = Tokenizer.learned(_texts_to_learn_from(texts), options.vocabulary)
     else:
-        tokenizer = Tokenizer(rules)
+        tokenizer = Tokenizer(options.tokenizer)
     if options.language:
         arrays = _language(texts, tokenizer, options)
     else:
         arrays = _classes(texts, tokenizer, options, found.target)
-    if not options.language and rules not in (BYTES, LEARNED):
+    if not options.language and options.tokenizer not in (BYTES, LEARNED):
         arrays = replace(arrays, wordings=_list_wordings(arrays, texts, tokenizer))
     arrays = replace(arrays, digest_n=torch.from_numpy(_digest_training_texts(arrays, texts, tokenizer)))
     reading: dict[str, str | int] = {"kind": "text", "tokenizer": tokenizer.rules}

@@ -100,7 +100,6 @@ def read_texts(path: Path, options: ReadOptions) -> Found:
     files, others = ([str(path)], []) if path.is_file() else find_files(path, FILES.suffixes)
     if path.is_file() and is_text_table(path, is_alone=not options.language):
         files, others = [], files
-    run_notes: list[str] = []
     files, _ = leave_out_runs(path, files)
     others, run_notes = leave_out_runs(path, others)
     tables = [Path(file) for file in others if path.is_file() or is_text_table(Path(file))]
@@ -361,10 +360,9 @@ def _take_scores(found: Found, tables: list[Table], kind: str | None) -> None:
 
 def _take_classes(found: Found, options: ReadOptions) -> None:
     """Give the texts labels that compare as values."""
-    missing = options.missing_values
-    written = labels = [sample.label for sample in found.samples]
+    written = [sample.label for sample in found.samples]
     if not any(sample.findings for sample in found.samples):
-        labels, notes = label_columns.read_classes(written, is_minus_missing=False, missing=missing)
+        labels, notes = label_columns.read_classes(written, is_minus_missing=False, missing=options.missing_values)
         found.notes += notes
     else:
         labels = label_columns.normalize_labels(written)

@@ -13,7 +13,7 @@ import numpy as np
 import pandas as pd
 
 from decentralized.data.core.held_files import Spool
-from decentralized.data.tables.cell_style import CellStyle
+from decentralized.data.tables.cell_style import USUAL_STYLE, CellStyle
 from decentralized.data.tables.nested_cells import hold_bytes
 from decentralized.utils.files import parse_json
 
@@ -33,7 +33,7 @@ def read_parquet(file: Path, rows: int | None, style: CellStyle) -> pd.DataFrame
     """Return a Parquet file, or its first ``rows``, with classes by their names and with its index as columns."""
     with open_parquet(file) as opened:
         schema = opened.schema_arrow
-        binary = _list_binary_columns(schema) if not style.prints_nested else []
+        binary = [] if style.prints_nested else _list_binary_columns(schema)
         plain = [name for name in schema.names if name not in binary] if binary else None
         if rows is not None and opened.metadata.num_rows > rows:
             table = next(opened.iter_batches(rows, columns=plain)).to_pandas()
@@ -67,12 +67,12 @@ def read_arrow(file: Path, rows: int | None, style: CellStyle) -> pd.DataFrame:
     return table
 
 
-def read_nested_columns(arrow: Any, style: CellStyle) -> pd.DataFrame:
+def read_nested_columns(arrow: Any) -> pd.DataFrame:
     """Return the columns of lists and objects in a table of pyarrow, but no files."""
     binary = _list_binary_columns(arrow.schema)
     names = [column.name for column in arrow.schema if column.type.num_fields and column.name not in binary]
     table = pd.DataFrame({name: pd.Series(arrow.column(name).to_pylist(), dtype=object) for name in names})
-    _name_classes(table, arrow.schema.metadata, style)
+    _name_classes(table, arrow.schema.metadata, USUAL_STYLE)
     return table
 
 
@@ -140,7 +140,9 @@ def _name_classes(table: pd.DataFrame, metadata: dict[bytes, bytes] | None, styl
     for name, classes in class_names(metadata).items():
         if name in table:
             table[name] = table[name].map(dict(enumerate(classes)))
-    for name, about in _read_features(metadata).items() if not style.prints_nested else ():
+    if style.prints_nested:
+        return
+    for name, about in _read_features(metadata).items():
         item = about[0] if isinstance(about, list) else about.get("feature")
         if name in table and isinstance(item, dict) and item.get("names"):
             names = dict(enumerate(item["names"]))

@@ -67,12 +67,11 @@ def _without_blanks(text: str) -> str:
     return BLANKS.sub("", text)
 
 
-def numbers(column: pd.Series, mark: str = ".") -> tuple[np.ndarray, dict[str, int]]:
-    """Values [R], NaN where one is missing and infinite where a cell is neither; and how often missing ones are written
-    in which way."""
+def numbers(column: pd.Series, mark: str = ".") -> np.ndarray:
+    """Values [R], NaN where one is missing and infinite where a cell is neither."""
     plain_R = read_plain_numbers(column) if mark == "." else None
     if plain_R is not None:
-        return plain_R, {}
+        return plain_R
     values_R = np.full(len(column), np.inf)
     known_R = np.zeros(len(column), dtype=bool)
     if mark == ".":
@@ -81,9 +80,7 @@ def numbers(column: pd.Series, mark: str = ".") -> tuple[np.ndarray, dict[str, i
         values_R[known_R] = column.to_numpy(dtype=object)[known_R].astype(np.float64)
     codes, texts = pd.factorize(column[~known_R])
     values_R[~known_R] = np.array([_number(text, mark) for text in texts] or [0.0])[codes]
-    counts = np.bincount(codes, minlength=len(texts))
-    missing = {text: int(n) for text, n in zip(texts, counts, strict=True) if text.lower() in MISSING}
-    return np.where(np.abs(values_R) > LARGEST, np.inf, values_R), missing
+    return np.where(np.abs(values_R) > LARGEST, np.inf, values_R)
 
 
 def read_plain_numbers(column: pd.Series) -> np.ndarray | None:
@@ -160,8 +157,7 @@ class Times:
 
 
 def times(column: pd.Series, has_all_orders: bool = False) -> Times:
-    """All that the cells can mean. ``has_all_orders``: also
-    those that fit fewer cells."""
+    """All that the cells can mean. ``has_all_orders``: also those that fit fewer cells."""
     plain_R = column.str.fullmatch(r"\d{1,7}(\.\d*)?").to_numpy(dtype=bool)
     iso_R = _seconds(pd.to_datetime(column.mask(plain_R, ""), format="ISO8601", errors="coerce", utc=True))
     rest_R = np.isnan(iso_R) & ~plain_R

@@ -159,8 +159,8 @@ def _parse_written_amounts(
     unit_D = np.array([part.unit for part in parts], dtype=object)
     is_bound_D = np.array([part.is_bound for part in parts], dtype=bool)
 
-    by_point_D = numbers(digits_D, ".")[0]
-    by_comma_D = numbers(digits_D, ",")[0]
+    by_point_D = numbers(digits_D, ".")
+    by_comma_D = numbers(digits_D, ",")
     is_doubt_D = np.array([EITHER.fullmatch(part.digits) is not None for part in parts], dtype=bool)
     if is_declared:  # a cell with a comma is a text among them
         is_doubt_D &= by_comma_D < by_point_D

@@ -16,7 +16,7 @@ WITH_UNIT = re.compile(r"([€$£¥]?)\s*([+\-\u2212]?\d[\d.,' \u00a0\u202f’]*
 
 def write_plainly(table: Table) -> Table:
     """Return a table with plain numbers: 1 000,25 becomes 1000.25, and 20.1 % becomes 20.1."""
-    cells, _ = remove_units_of_cells(table.cells)
+    cells = remove_units(table.cells)
     return replace(table, cells=rewrite_cells(cells, choose_mark(cells, table.separator)), separator=",")
 
 
@@ -30,16 +30,16 @@ def rewrite_cells(cells: pd.DataFrame, mark: str) -> pd.DataFrame:
             columns[name] = np.array([text if text.isdecimal() else repr(value) for text, value in pairs], dtype=object)
             continue
         codes, texts = pd.factorize(column)
-        values = numbers(pd.Series(texts, dtype=object), mark)[0].tolist()
+        values = numbers(pd.Series(texts, dtype=object), mark).tolist()
         is_written = [np.isfinite(value) and not text.isdecimal() for value, text in zip(values, texts, strict=True)]
         plain = [repr(value) if new else text for value, text, new in zip(values, texts, is_written, strict=True)]
         columns[name] = np.array(plain, dtype=object)[codes] if len(texts) else column
     return pd.DataFrame(columns, index=cells.index, dtype=object)
 
 
-def remove_units_of_cells(cells: pd.DataFrame) -> tuple[pd.DataFrame, dict[str, str]]:
-    """Return the cells without the unit that all numbers of a column have, and these units."""
-    cells, units = cells.copy(), {}
+def remove_units(cells: pd.DataFrame) -> pd.DataFrame:
+    """Return the cells without the unit that all numbers of a column have."""
+    cells = cells.copy()
     for name, column in cells.items():
         if read_plain_numbers(column) is not None:
             continue
@@ -50,9 +50,7 @@ def remove_units_of_cells(cells: pd.DataFrame) -> tuple[pd.DataFrame, dict[str, 
         found = {(part[1], (part[3] or "").strip()) for part in parts.values() if part}
         if all(parts.values()) and len(found) == 1 and found != {("", "")}:
             cells[name] = column.map({text: part[2].strip() for text, part in parts.items() if part}).fillna("")
-            [(before, after)] = found
-            units[str(name)] = before or after
-    return cells, units
+    return cells
 
 
 def choose_mark(cells: pd.DataFrame, separator: str) -> str:

@@ -91,7 +91,7 @@ def _first_time(raw: Table) -> tuple[bool, int, int]:
     named = [c for c in upper if TIME_NAMES & {plain_name(cell) for cell in upper[c]}]
     for dated, columns in ((True, upper), (False, named or upper.columns[:1])):  # numbers are called so, or stand first
         for column in columns:
-            known_R = times(upper[column]).known() if dated else np.isfinite(numbers(upper[column])[0])
+            known_R = times(upper[column]).known() if dated else np.isfinite(numbers(upper[column]))
             both_R = known_R & np.append(known_R[1:], True)  # a date in a title stands alone
             if both_R.any() and known_R.sum() >= 0.5 * (upper[column] != "").sum():
                 return dated, int(column), int(both_R.argmax())
@@ -115,7 +115,7 @@ def _of_dates(table: Table, texts: pd.Series, units: dict[str, str]) -> Timed:
     by_order = times(texts).by_order
     hour = next((name for name in table.cells if plain_name(name) in HOURS), None)
     if hour is not None and texts.duplicated().any():
-        hour_R = numbers(table.cells[hour])[0]
+        hour_R = numbers(table.cells[hour])
         if ((hour_R >= 0) & (hour_R <= 24)).all():
             by_order = {order: seconds_R + 3600 * hour_R for order, seconds_R in by_order.items()}
             table = replace(table, cells=table.cells.drop(columns=hour))
@@ -134,7 +134,7 @@ def _is_clock(column: pd.Series) -> bool:
 
 def _of_numbers(table: Table, texts: pd.Series, units: dict[str, str]) -> Timed:
     """Numbers that count steps; but for those by which months, spreadsheets and computers say dates."""
-    values_R = numbers(texts)[0]
+    values_R = numbers(texts)
     kept = _checked(table, texts, np.isfinite(values_R))
     table, values_R = _first(table, kept), values_R[:kept]
     name = str(texts.name)
@@ -194,7 +194,7 @@ def _checked(table: Table, texts: pd.Series, known_R: np.ndarray) -> int:
     wrong += [row for row in range(kept, len(texts)) if re.match(r"\d", texts.iloc[row])][:1]
     if wrong:
         text = texts.iloc[wrong[0]]
-        if np.isfinite(numbers(texts.iloc[wrong[:1]])[0][0]):
+        if np.isfinite(numbers(texts.iloc[wrong[:1]])[0]):
             raise UsageError(f"timeseries: {table.where(wrong[0])}: the file mixes dates and numbers as times")
         raise UsageError(
             f"timeseries: {table.where(wrong[0])}: {shortened(text)} is not a time: write dates as 2003-12-24 or "

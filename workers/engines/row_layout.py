@@ -2,7 +2,7 @@
 
 A row holds all float state of one worker: trainable parameters first, then float buffers (BatchNorm statistics), which
 gossip mixes and SGD leaves alone. Integer counters stay outside, and so do constants that all workers share: frozen
-parts of the network (:mod:`networks.frozen_parts`; in runs of formats 1 to 4 they are in the rows, behind the trainable
+parts of the network (:mod:`networks.frozen_parts`; unless they are shared, they are in the rows, behind the trainable
 parameters) and the other buffers that are not floats (an index, a mask).
 
 On a GPU tensors and rows start at multiples of 32 floats, so that odd rows are as well aligned as even ones for

@@ -222,7 +222,7 @@ def _keep_notation(table: Table, column: NumericColumn, known: Mapping[str, Any]
 
 def _write_values(column: pd.Series, values_R: np.ndarray) -> pd.Series:
     """Return the cells with numbers as Python writes them; what is no number stays."""
-    if np.array_equal(numbers(column)[0], values_R, equal_nan=True):
+    if np.array_equal(numbers(column), values_R, equal_nan=True):
         return column
     values_D, codes_R = np.unique(values_R, return_inverse=True)
     texts_R = np.array([repr(value).removesuffix(".0") for value in values_D.tolist()], dtype=object)[codes_R]

@@ -198,14 +198,14 @@ def join_site_columns(
 
 def _counts_things(column: pd.Series) -> bool:
     """Return whether a column has words, or whole numbers, as numbers of shops are."""
-    values_R = numbers(column)[0]
+    values_R = numbers(column)
     return not np.isfinite(values_R).all() or bool((values_R == values_R.round()).all())
 
 
 def leave_out_constants(found: Sequence[Timed], names: list[str], target: str | None) -> tuple[list[str], str]:
     """Return the columns that vary, and the others in words. One that differs only between files, as the number of a
     station does, comes last. ``target``: the user has chosen the first one."""
-    values = {name: [pd.Series(numbers(one.table.cells[name])[0]).dropna().unique() for one in found] for name in names}
+    values = {name: [pd.Series(numbers(one.table.cells[name])).dropna().unique() for one in found] for name in names}
     varying = [name for name in names if max(map(len, values[name])) > 1 or (target and name == names[0])]
     if not varying:
         return names, ""
@@ -263,14 +263,14 @@ def _without_row_numbers(one: Timed) -> Timed:
 
 
 def _counts(column: pd.Series) -> bool:
-    values_R = numbers(column)[0]
+    values_R = numbers(column)
     return len(values_R) > 1 and bool((np.diff(values_R) == 1).all())
 
 
 def is_measured(column: pd.Series) -> bool:
     """Whether most cells are numbers."""
     filled = column[column != ""].iloc[:SAMPLE]
-    return len(filled) > 0 and max(int((~np.isinf(numbers(filled, mark)[0])).sum()) for mark in ".,") >= 0.5 * len(
+    return len(filled) > 0 and max(int((~np.isinf(numbers(filled, mark))).sum()) for mark in ".,") >= 0.5 * len(
         filled
     )
 
@@ -320,7 +320,7 @@ def _layout(
             "the site with --sites; or predict a column of each row with --label_column"
         )
     wide = len(names) >= LEAST_WIDE and options.target_column is None and not _overlap(seconds)
-    return "columns" if wide and _of_one_size([numbers(cells[name], ".")[0] for name in names]) else "files"
+    return "columns" if wide and _of_one_size([numbers(cells[name]) for name in names]) else "files"
 
 
 def _overlap(seconds: Sequence[np.ndarray]) -> bool:
@@ -377,7 +377,7 @@ def _name_files(files: Sequence[Path], seconds: Sequence[np.ndarray]) -> list[st
 
 def _values(table: Table, name: str) -> np.ndarray:
     """A column as numbers."""
-    values_R, _ = numbers(table.cells[name], ".")
+    values_R = numbers(table.cells[name])
     wrong = np.flatnonzero(np.isinf(values_R))
     if len(wrong):
         cell = shortened(table.cells[name].iloc[wrong[0]])

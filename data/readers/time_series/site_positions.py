@@ -18,9 +18,7 @@ SITES = ("site", "station", "name", "id", "location", "city", "standort", "messs
 SIGNS = ({"": 1, "E": 1, "W": -1}, {"": 1, "N": 1, "S": -1})  # of what follows a longitude and a latitude
 
 
-def read_places(
-    raw: Table, sites: Sequence[str], who: str
-) -> tuple[list[tuple[float, float]], bool]:
+def read_places(raw: Table, sites: Sequence[str], who: str) -> tuple[list[tuple[float, float]], bool]:
     """Return the position of each site, and whether it is in degrees. Raise UsageError for a position that is missing
     or invalid. ``who`` begins the message."""
     table = name_table(raw, wanted=[name for axis in (*DEGREES, *PLANE) for name in axis])

@@ -106,7 +106,7 @@ class Media(HeldData):
             test_sources=tuple(names[k] for k in rows_m),
             val_n=is_val_n if is_val_n.any() else None,
             reading={**decoded.reading, "labels": self._label_type},
-            digest_n=None if digest_k is None else torch.from_numpy(digest_k[:n]),
+            digest_n=torch.from_numpy(digest_k[:n]),
             has_given_test=has_test_part and not drawn_from,
         )
         return TableData(self._add_owners(arrays, rows_n, rows_m), rows_n, rows_m)
