@@ -1,4 +1,4 @@
-"""Run the Python of api.md and of its released versions as it is printed, and the notebook with shorter trainings."""
+"""Run the Python of api.md as it is printed, and the notebook with shorter trainings."""
 
 from __future__ import annotations
 
@@ -14,13 +14,11 @@ from decentralized.utils import registry
 from decentralized.utils.args import Config
 from decentralized.utils.errors import UsageError
 from tests import ROOT
-from tests.pages import list_versions, read_blocks
+from tests.pages import read_blocks
 
-RELEASED = list_versions("api")[1:]  # these use all the building blocks
-SHORTER = {  # the calls of the pages, on less work
+SHORTER = {  # the calls of the page, on less work
     'graph="ring", epochs=20': 'graph="ring", epochs=8, eval_every=100',
     "run.audit(audit_groups=8)": 'run.audit(audit_groups=3, audit_queries=2, methods=["cascade"])',
-    "audit_groups=8, methods": "audit_groups=3, audit_queries=2, methods",
     "corrections=table)": "corrections=table, epochs=1)",
     "flip_labels=0.1)": "flip_labels=0.1, epochs=3)",
     "checked_labels=checked)": "checked_labels=checked, epochs=3)",
@@ -45,7 +43,7 @@ def run_page(tmp_path, monkeypatch, registries):
     monkeypatch.chdir(tmp_path)
 
     def run_blocks(page):
-        torch.manual_seed(0)  # the pages build their modules without a seed
+        torch.manual_seed(0)  # the page builds its modules without a seed
         namespace: dict = {"__name__": "page"}
         for block in read_blocks(page):
             for full, short in SHORTER.items():
@@ -67,25 +65,6 @@ def test_the_first_page_trains_scores_and_prunes(run_page):
     assert list(page["botanist"].classes) == ["setosa", "versicolor", "virginica"]
     assert [worker.name for worker in page["owned"].workers] == ["bonn", "graz"]
     assert page["callback"].best > 0.5
-
-
-@pytest.mark.slow
-def test_the_released_network_with_several_inputs_trains(run_page):
-    page = run_page("tests/released/own-networks-ccf826d.md")
-    assert len(page["run"].predict(page["X"][:3])) == 3
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize("page", RELEASED)
-def test_the_page_runs_from_top_to_bottom(tmp_path, run_page, page):
-    namespace = run_page(page)
-    assert namespace["summary"]["test_accuracy"] > 0.8
-    assert namespace["callback"].best >= namespace["summary"]["test_accuracy"] - 0.2
-    assert (tmp_path / "runs" / "api" / "report.html").is_file()
-    assert namespace["record"]["algorithm"] == "cascade" and "95 %" in namespace["record"]["verdict"]
-    flipped, ids = set(namespace["stage1"].job.corruption["flipped"]), namespace["stage1"].job.train_ids
-    lowest = ids[namespace["scores_n"][ids].argsort()[: len(flipped)]].tolist()
-    assert len(flipped & set(lowest)) > len(flipped) / 2  # they are what was made bad
 
 
 def test_what_a_program_registers_is_a_choice_at_once(registries):

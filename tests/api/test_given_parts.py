@@ -101,11 +101,10 @@ def test_a_mistyped_cell_is_named(train, form, rows, word):
 
 @pytest.mark.parametrize("name,form", [("table", "table"), ("text", "texts"), ("imagefolder", "label table")])
 def test_other_cells_do_not_stop_a_run(tmp_path, name, form):
-    def read(folder, parts, **options):
-        return load_dataset(name, str(make_data(form, tmp_path / folder, parts)), **options)
+    def read(folder, parts):
+        return load_dataset(name, str(make_data(form, tmp_path / folder, parts)))
 
     assert read("empty", change_cells([5], "")).val_n.sum() == 9
-    assert read("older", change_cells([5], "trian"), rules=11).val_n is None
     assert read("no parts", np.array(["test", "control", "other"] * 20)).val_n is None
     with pytest.warns(UserWarning, match="line 7: 'unsupervised' in the column 'split'"):
         assert read("further", change_cells([5, 6], "unsupervised")).val_n is None

@@ -140,7 +140,6 @@ def test_kept_lists_notice_other_data(train, tmp_path, monkeypatch):
     with monkeypatch.context() as older_version:
         older_version.setattr(stage2_run, "stamp_list", lambda *arguments: arguments[-1])
         old = run.prune("random", keep=0.6).stage
-    assert run.prune("random", keep=0.6).stage == old
     with pytest.warns(UserWarning, match="ids name other samples"):
         train((X[::-1], Y[::-1]), keep_samples=old / "kept_samples.txt")
 
@@ -156,22 +155,12 @@ def test_only_corrected_test_sets_are_ranked_apart(train, tmp_path):
 
 
 @pytest.mark.slow
-def test_other_rules_get_another_run(train):
-    today = train((X, Y))
-    older = train((X, Y), rules=9)
-    assert older.record["execution"]["rules"] == 9 and train((X, Y), rules=9).folder == older.folder
-    with pytest.warns(UserWarning, match="keeps the rules of format"):
-        train((X, Y), rules=9, run_name=today.folder.name)
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize("rules", [None, 9])
-def test_cropped_arrays_lose_their_ends(rules, train):
+def test_cropped_arrays_lose_their_ends(train):
     images = np.random.default_rng(0).random((100, 1, 32, 8))
-    run = train((images, Y), model="mlp", image_size=8, image_fit="crop", rules=rules)
+    run = train((images, Y), model="mlp", image_size=8, image_fit="crop")
     before = run.predict_proba(images)
     images[:, :, :8] = 0
-    assert np.array_equal(run.predict_proba(images), before) == (rules is None)
+    assert np.array_equal(run.predict_proba(images), before)
 
 
 @pytest.mark.slow

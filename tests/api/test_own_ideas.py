@@ -17,7 +17,7 @@ from decentralized import main, main_pruned
 from decentralized.api.own_ideas import name_method
 from decentralized.attribution.method import Method, score_samples
 from decentralized.communication.linear_round import Line
-from decentralized.networks import load_trained
+from decentralized.networks import load_model
 from decentralized.training import grid
 from decentralized.training.protocols import Protocol
 from decentralized.training.protocols.gossip import Gossip
@@ -34,7 +34,7 @@ from decentralized.visualization import runs, samples
 from decentralized.visualization.report import write_report
 from tests import ROOT
 from tests.command import LONGER, arguments, load, prune, refused, same_tensors, train, train_until_killed
-from tests.pages import list_versions, read_blocks
+from tests.pages import read_blocks
 
 pytestmark = pytest.mark.filterwarnings("ignore")
 
@@ -70,10 +70,9 @@ def power(trajectory, p=1.0):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("version", list_versions("own-ideas"))
-def test_the_page_runs_from_top_to_bottom(version):
+def test_the_page_runs_from_top_to_bottom():
     page: dict = {"__name__": "page"}
-    for block in read_blocks(version):
+    for block in BLOCKS:
         exec(block.replace('"epochs": 2', '"epochs": 2, "max_train": 300'), page)  # noqa: S102
     assert "beta=0.2" in page["run"].folder.name and page["pruned"].folder.name == "stage2_loss_last=3_0.8_top"
     assert list(page["audit"].index) == ["cascade", "loss"] and len(page["hardest"]) == 10
@@ -315,7 +314,7 @@ def test_a_bad_option_gets_one_line(tmp_path, capsys, flags, line):
 def test_options_reach_the_network_and_belong_to_the_run(tmp_path, capsys):
     own = ("--model", "ideas.py:net", "--protocol", "ideas.py:Heavy", "--option", "hidden=5", "--option", "beta=0.1")
     stage = train(tmp_path, *own, "--compare_alone")
-    assert load_trained(stage / "model.safetensors")[1].out_features == 5
+    assert load_model(stage / "model.safetensors")[1].out_features == 5
     assert load(stage.parent / "alone/config.json")["config"]["option"] == ["hidden=5"]
     other = arguments(tmp_path, *own, "--option", "beta=0.2", "--resume")
     assert "has a different --option" in refused(capsys, main.main(other))
@@ -324,7 +323,7 @@ def test_options_reach_the_network_and_belong_to_the_run(tmp_path, capsys):
     later = ("--model_B", "ideas.py:net", "--option", "hidden=3", "--pruning_algorithm", "noprune")
     folder = prune(tmp_path, *later, name="later")
     assert load(folder / "stage1/config.json")["config"]["option"] == []
-    assert load_trained(folder / "stage2_noprune/model.safetensors")[1].out_features == 3
+    assert load_model(folder / "stage2_noprune/model.safetensors")[1].out_features == 3
 
 
 def test_options_reach_a_network_from_python():

@@ -99,15 +99,14 @@ def test_the_classes_of_texts_in_dictionaries_are_matched():
     assert set(gather_data(texts).parts[1].inputs["label"]) == {0, 2}
 
 
-@pytest.mark.parametrize(("test", "flags", "reason"), [
-    (Wrapper(SOME, lambda k, row, label: (row, 2 * label)), {}, "may not be the numbers"),
-    (Folder("Ant bee cat"), {}, "may be one class"),
-    (Folder("dog"), {}, "none of the names"),
-    (SOME, {"rules": 11}, "the run began without"),
+@pytest.mark.parametrize(("test", "reason"), [
+    (Wrapper(SOME, lambda k, row, label: (row, 2 * label)), "may not be the numbers"),
+    (Folder("Ant bee cat"), "may be one class"),
+    (Folder("dog"), "none of the names"),
 ])  # fmt: skip
-def test_labels_that_cannot_be_matched_stay_with_a_warning(test, flags, reason):
+def test_labels_that_cannot_be_matched_stay_with_a_warning(test, reason):
     with pytest.warns(UserWarning, match=f"the classes of the Datasets differ.*{reason}"):
-        assert gather_data((ALL, test), flags=flags).parts[1].labels == [label for _, label in test]
+        assert gather_data((ALL, test)).parts[1].labels == [label for _, label in test]
 
 
 RARE = (np.arange(len(y)) % 5 == 0).astype(int)
@@ -129,7 +128,6 @@ def test_a_balancing_sampler_sets_the_class_weights_unless_the_user_does(data):
     (DataLoader(SKEWED, batch_sampler=[[0, 1], [2, 3]]), {}),
     ({"bonn": BALANCED, "graz": SKEWED}, {}),
     (BALANCED, {"dp_noise": 1.0}),
-    (BALANCED, {"rules": 11}),
 ])  # fmt: skip
 def test_a_sampler_that_is_not_used_is_named(data, flags):
     with pytest.warns(UserWarning, match="sampler.* is not used.*class_weights"):

@@ -126,16 +126,14 @@ def test_both_formulas_stand_side_by_side(tmp_path, capsys):
 
 
 @pytest.mark.slow
-def test_older_runs_ledgers_and_the_options_of_the_papers_keep_the_published_formula(tmp_path):
-    old = train(tmp_path, *LONG, "--rules", 15, name="old")
-    assert not is_centred(open_run(old).config, "dice")
-    assert open_run(old, score_formula="centred").scores("dice")[1].name == "dice_centred.zarr"
+def test_ledgers_and_the_options_of_the_papers_keep_the_published_formula(tmp_path):
     assert not is_centred(open_run(train(tmp_path, *LONG), dice_rounds=2).config, "dice")
     assert is_centred(open_run(tmp_path / "run", dice_rounds=2).config, "delete")
     paid = train(tmp_path, *LONG, "--ledger", tmp_path / "ledger", name="paid")
     assert not is_centred(open_run(paid).config, "dice")
     folder = prune(tmp_path, *LONG, "--pruning_algorithm", "dice", "--no-control", name="paid")
     assert "is_centred" not in load(folder / "comparison.json")
+    assert open_run(paid, score_formula="centred").scores("dice")[1].name == "dice_centred.zarr"
 
 
 @pytest.mark.slow

@@ -11,7 +11,6 @@ from torch.nn import functional as F
 from decentralized.attribution import column_moments, kfac, kronecker
 from decentralized.attribution.kfac import Batches, Resources, compute_influence
 from decentralized.attribution.layer_gradients import Gradients
-from decentralized.attribution.legacy import UniformlyDampedSums
 from decentralized.utils.errors import UsageError
 
 N, Q, C = 7, 3, 3
@@ -95,7 +94,7 @@ def measure_sizes(rows, shares):
     return sizes.where(is_known, sizes.maximum(sizes[is_known].median())).masked_fill(is_bias, 0)
 
 
-def score_explicitly(network, layer, train, queries, weights, mask=lambda factor: factor, is_uniform=False):
+def score_explicitly(network, layer, train, queries, weights, mask=lambda factor: factor):
     generator = torch.Generator().manual_seed(0)
     torch.randperm(N, generator=generator)
     A = S = positions = 0
@@ -124,7 +123,7 @@ def score_explicitly(network, layer, train, queries, weights, mask=lambda factor
         inputs, labels = samples.read(samples.ids)
         return torch.stack([differentiate(loss, layer).flatten() for loss in samples.loss(network(inputs), labels)])
 
-    sizes = None if is_uniform else measure_sizes(torch.cat(rows), torch.cat(row_weights) / positions)
+    sizes = measure_sizes(torch.cat(rows), torch.cat(row_weights) / positions)
     means = A[:, -1:] / positions  # beside a bias
     factors = damp(S / weights.sum()), damp(A / positions, sizes, means.mT @ means)
     curvature = torch.block_diag(*map(torch.kron, *factors))
@@ -146,14 +145,6 @@ def test_each_kind_of_layer_equals_autograd_with_kronecker_products(kind, monkey
     sets = [queries._replace(ids=queries.ids[:2]), queries._replace(ids=queries.ids[2:])]
     sums = torch.stack([expected[:2].sum(0), expected[2]])
     torch.testing.assert_close(compute_influence(network, train, sets, weights), sums)
-
-
-def test_older_runs_damp_all_inputs_alike():
-    network, train, queries = make_case(*BODIES["grouped conv2d"])
-    weights = torch.ones(N).double()
-    layers = list_layers(network)
-    expected = sum(score_explicitly(network, layer, train, queries, weights, is_uniform=True) for layer in layers)
-    torch.testing.assert_close(compute_influence(network, train, queries, make_sums=UniformlyDampedSums), expected)
 
 
 @pytest.mark.parametrize("rest, spike", [(0, 0), (0, 1e-4), (-0.8, 0), (1, -1e-3)])

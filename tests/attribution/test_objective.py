@@ -66,11 +66,10 @@ def test_values_have_no_error(tmp_path):
 
 
 @pytest.mark.slow
-def test_new_runs_are_judged_by_the_error_and_older_ones_by_the_loss(tmp_path):
-    for rules, expected in (("5", "error"), ("4", "loss")):
-        words = ["--model", "mlp", "--epochs", "1", "--max_train", "200", "--quiet", "--rules", rules]
-        folder = ["--results_dir", str(tmp_path), "--run_name", rules]
-        stage1 = open_stage1(parse(PruningConfig, [*words, *folder], ""))
-        assert stage1.config.objective == stage1.job.objective == expected
-        again = open_stage1(parse(PruningConfig, ["--stage1_dir", str(tmp_path / rules)], ""))
-        assert again.config.objective == expected
+def test_classifiers_are_judged_by_the_error(tmp_path):
+    words = ["--model", "mlp", "--epochs", "1", "--max_train", "200", "--quiet"]
+    folder = ["--results_dir", str(tmp_path), "--run_name", "run"]
+    stage1 = open_stage1(parse(PruningConfig, [*words, *folder], ""))
+    assert stage1.config.objective == stage1.job.objective == "error"
+    again = open_stage1(parse(PruningConfig, ["--stage1_dir", str(tmp_path / "run")], ""))
+    assert again.config.objective == "error"

@@ -10,7 +10,7 @@ import decentralized as dl
 from decentralized import main_pruned
 from decentralized.attribution.dice import score_worker_pairs
 from decentralized.attribution.method import Options, score_samples
-from decentralized.training.scoring.explain import score_queries, select_test_samples
+from decentralized.training.scoring.query_scores import score_predictions, select_test_samples
 from decentralized.training.scoring.retrain import mask_samples, retrain
 from decentralized.training.scoring.stage1 import open_stage1
 from decentralized.utils.config.pruning_flags import PruningConfig
@@ -18,7 +18,7 @@ from decentralized.utils.stored.score_files import read_scores
 from decentralized.visualization import samples
 from decentralized.visualization.report import write_report
 from tests import ROOT
-from tests.command import load, read_files
+from tests.command import read_files, refused
 from tests.runs import digits_job, recorded
 
 STORED = ROOT / "tests" / "released" / "5cf48c2" / "weighted"
@@ -73,7 +73,7 @@ def test_the_table_of_workers_sums_to_their_scores():
 @pytest.mark.slow
 def test_explanations_are_the_scores_for_one_sample(tmp_path):
     stage1 = open_stage1(PruningConfig(**SKEWED, model="mlp", epochs=2, results_dir=str(tmp_path), quiet=True))
-    explained = score_queries(stage1, select_test_samples(stage1.job, [3]))[1][0]
+    explained = score_predictions(stage1, "cascade", select_test_samples(stage1.job, [3]))[0]
     with stage1.run.judged_by(torch.tensor([3]), stage1.job.test_samples):
         scores = score_samples("cascade", stage1.run, Options(target="consensus"))
     torch.testing.assert_close(explained, scores, rtol=1e-3, atol=1e-6)
@@ -93,20 +93,10 @@ def test_stored_scores_are_computed_again_and_read_everywhere(stored):
     expected = then["scores"] * np.array([0.4, 1.6])[then["worker"]]
     np.testing.assert_allclose(dl.open(stored).scores("cascade", quiet=True).dropna(), expected, rtol=1e-3, atol=1e-7)
     np.testing.assert_allclose([row.score for row in samples.load_rows(stored)], expected, rtol=1e-3, atol=1e-7)
-    assert sorted(path.name for path in (stored / "influence").iterdir()) == ["cascade.zarr", "random.zarr"]
-    assert np.array_equal(read_scores(stored / "outdated/influence/cascade.zarr")["scores"], then["scores"])
-    for name in ("audit.json", "node_view_cascade.json"):
-        assert load(stored / "outdated" / name) == load(STORED / name) and not (stored / name).exists()
+    assert np.array_equal(read_scores(stored / "influence" / "cascade.zarr")["scores"], then["scores"])
     before = read_files(stored)
     dl.open(stored).scores("cascade", quiet=True)
-    assert read_files(stored) == before and "ignore the weights" not in write_report(stored).read_text()
-
-
-def test_an_audit_over_seeds_gives_way_too(tmp_path):
-    seed = shutil.copytree(STORED, tmp_path / "seed-0")
-    (tmp_path / "audit.json").write_text("{}")
-    dl.open(seed).scores("random")
-    assert (tmp_path / "outdated" / "audit.json").is_file() and not (tmp_path / "audit.json").exists()
+    assert read_files(stored) == before
 
 
 def test_readers_of_records_say_that_scores_are_outdated(stored, capsys):
@@ -127,8 +117,7 @@ def test_a_stored_pruning_stays_until_it_is_overwritten(stored, capsys):
     words = f"--stage1_dir {stored} --train_ratio 0.6 --prune_scope global --no-plots --quiet".split()
     pruned = stored / "stage2_cascade_0.6"
     before = read_files(pruned)
-    assert main_pruned.main([*words, "--resume"]) == 0 and "--overwrite prunes it again" in capsys.readouterr().err
-    assert dl.open(stored).prune(keep=0.6, prune_scope="global", quiet=True).folder == pruned
+    assert "replace it with --overwrite" in refused(capsys, main_pruned.main([*words, "--resume", "--no-control"]))
     assert read_files(pruned) == before and f"of the samples: {pruned.name}" in write_report(stored).read_text()
     assert main_pruned.main([*words, "--overwrite"]) == 0
     assert (pruned / "kept_samples.txt").read_bytes() != before[pruned / "kept_samples.txt"]

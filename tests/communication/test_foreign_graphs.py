@@ -16,17 +16,16 @@ FORWARD = (np.eye(4) + np.roll(np.eye(4), 1, 0)) / 2  # worker k sends to k + 1
 EDGES = "".join(f"{k},{(k + 1) % 4},0.5\n{k},{k},0.5\n" for k in range(4))
 
 
-def read(path, text, rules=11):
+def read(path, text):
     path.write_text(text)
-    return read_topology_file(path, 4, rules)[0].toarray()
+    return read_topology_file(path, 4)[0].toarray()
 
 
-@pytest.mark.parametrize(("header", "rules", "is_forward"), [
-    ("Sender,Receiver", 11, True), ("receiver,sender", 11, False),
-    ("from,to", 11, False), ("sender,receiver", 10, False),
+@pytest.mark.parametrize(("header", "is_forward"), [
+    ("Sender,Receiver", True), ("receiver,sender", False), ("from,to", False),
 ])  # fmt: skip
-def test_the_direction_is_named_and_said(tmp_path, capsys, header, rules, is_forward):
-    matrix = read(tmp_path / "graph.csv", f"{header},weight\n{EDGES}", rules)
+def test_the_direction_is_named_and_said(tmp_path, capsys, header, is_forward):
+    matrix = read(tmp_path / "graph.csv", f"{header},weight\n{EDGES}")
     assert (matrix == (FORWARD if is_forward else FORWARD.T)).all()
     assert f"worker {3 if is_forward else 1} sends to worker 0" in capsys.readouterr().err
 
@@ -62,4 +61,4 @@ def test_alpha_sets_the_preference_only_where_it_is_given():
     def split(*words):
         return [shard.tolist() for shard in split_data(parse(Config, ["--nonIID", *words], "")).shards]
 
-    assert split("--rules", "10") == split() == split("--alpha", "0.5") != split("--alpha", "0.8")
+    assert split() == split("--alpha", "0.5") != split("--alpha", "0.8")

@@ -9,7 +9,6 @@ from PIL import Image
 
 from decentralized.data.dataset_loader import load_dataset
 from decentralized.data.recognition import recognize
-from decentralized.utils.stored.formats import FORMAT
 
 PETS = ["cat", "dog", "eel"]
 COUNT = 60
@@ -20,8 +19,7 @@ SPLIT = ["train"] * 36 + ["val"] * 12 + ["test"] * 12
 
 def read(path, name=None, **options):
     """Return the data set at a path, as --dataset_path alone reads it."""
-    rules = options.get("rules", FORMAT)
-    name = name or recognize(str(path), options.get("text_column"), options.get("label_column"), rules)
+    name = name or recognize(str(path), options.get("text_column"), options.get("label_column"))
     return load_dataset(name, path, cache_dir=path.parent / ".cache", progress=False, **options)
 
 

@@ -1,6 +1,5 @@
-"""Images that a reader gives as tensors are padded where files are, and by older rules where they used to be."""
+"""Images that a reader gives as tensors are padded where files are."""
 
-import pytest
 import torch
 
 from decentralized.data.core.arrays import Arrays
@@ -9,11 +8,10 @@ from decentralized.data.tasks.classification import Classification
 from decentralized.utils.registry import DATASETS
 
 
-@pytest.mark.parametrize(("rules", "first_row"), [(9, 4), (8, 3)])
-def test_an_odd_margin_is_divided_by_the_rules(monkeypatch, tmp_path, rules, first_row):
+def test_an_odd_margin_is_divided_as_for_files(monkeypatch, tmp_path):
     images = torch.arange(100, 104, dtype=torch.uint8)[:, None, None, None].repeat(1, 1, 18, 32)
     labels = torch.tensor([0, 1, 0, 1])
     arrays = Arrays(images, labels, images + 50, labels, Classification("ab"))
     monkeypatch.setitem(DATASETS, "wide", lambda path, options: arrays)
-    data = load_dataset("wide", tmp_path / "none", image_size=16, image_fit="pad", rules=rules)
-    assert data.inputs_n[0, 0, :, 0].nonzero().flatten().tolist() == list(range(first_row, first_row + 9))
+    data = load_dataset("wide", tmp_path / "none", image_size=16, image_fit="pad")
+    assert data.inputs_n[0, 0, :, 0].nonzero().flatten().tolist() == list(range(4, 13))

@@ -130,7 +130,7 @@ def test_other_tables_have_a_column_to_predict(tmp_path):
 def test_a_text_on_one_line_is_not_taken_for_a_wide_table(tmp_path, monkeypatch):
     """Which took minutes to read."""
     fill(tmp_path, "book.txt", content="in the beginning " * 99)
-    monkeypatch.setattr("data.recognition.read_table", None)
+    monkeypatch.setattr("decentralized.data.recognition.read_table", None)
     assert recognize(str(tmp_path)) == "text"
 
 
@@ -201,7 +201,6 @@ def test_the_defaults_are_those_of_what_is_there(tmp_path):
     assert (config.dataset_name, config.model, config.partition) == ("timeseries", "lstm_ar", "natural")
     for room in (PruningConfig, ValuationConfig, WalkConfig):
         assert parse(room, own, "").dataset_name == "timeseries"
-    assert parse(Config, [*own, "--rules", "3"], "", varied=True).dataset_name == "digits"  # as it was
     assert parse(Config, [*own, "--dataset_name", "text"], "").dataset_name == "text"
     (tmp_path / "old.json").write_text(json.dumps({"config": {"dataset_name": "air"}}))
     assert parse(Config, [*own, "--config", str(tmp_path / "old.json")], "", varied=True).dataset_name == "air"
@@ -215,45 +214,3 @@ def test_a_grid_looks_once_and_names_it(tmp_path, monkeypatch):
     _, cells = cells_of(words)
     assert len(looked) == 1 and {cell.config.dataset_name for cell in cells} == {"timeseries"}
     assert all("--dataset_name timeseries" in command_of(cell) for cell in cells)
-
-
-# ---- runs of older formats ---------------------------------------------------------------------------------------
-
-
-@pytest.mark.slow
-def test_a_run_that_took_the_digits_is_found_and_continued(tmp_path, capsys, monkeypatch):
-    """Until format 3 only --dataset_name said what is read."""
-    monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path / "cache"))
-    fill(tmp_path / "mine", *classes(".png", 20))
-    words = ["--dataset_path", str(tmp_path / "mine"), "--model", "mlp", "--max_rounds", "1", "--num_workers", "1",
-             "--results_dir", str(tmp_path / "r"), "--no-plots", "--quiet"]  # fmt: skip
-    assert main.main([*words, "--rules", "3"]) == 0
-    [older] = (tmp_path / "r").iterdir()
-    assert older.name.startswith("digits-mine_")
-    assert main.main([*words, "--resume"]) == 0 and list((tmp_path / "r").iterdir()) == [older]
-    assert "ignored --dataset_path and used digits" in capsys.readouterr().err
-    assert main.main(words) == 0  # without --resume it is a new one
-    assert {path.name.partition("_")[0] for path in (tmp_path / "r").iterdir()} == {"digits-mine", "imagefolder-mine"}
-
-
-@pytest.mark.slow
-def test_a_run_continues_with_the_sheet_that_it_was_begun_with(tmp_path, monkeypatch):
-    """Which has another number of sites, so that another number of workers is in the name of the run."""
-    openpyxl = pytest.importorskip("openpyxl")
-    monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path / "cache"))
-    book = openpyxl.Workbook()
-    book.active.append(["day", "pm10"])
-    wide = book.create_sheet("wide")
-    wide.append(["day", *"abcd"])
-    for day in range(90):
-        book.active.append([day, 20 + day % 7])
-        if day < 50:
-            wide.append([day, 5, 6, *[7] * 2 * (day < 10)])  # 255 cells, of which 175 are filled
-    (tmp_path / "mine").mkdir()
-    book.save(tmp_path / "mine" / "a.xlsx")
-    words = ["--dataset_name", "timeseries", "--dataset_path", str(tmp_path / "mine"), "--history", "3", "--horizon",
-             "1", "--max_rounds", "1", "--results_dir", str(tmp_path / "r"), "--no-plots", "--quiet"]  # fmt: skip
-    assert main.main([*words, "--rules", "3"]) == 0
-    [older] = (tmp_path / "r").iterdir()
-    assert main.main([*words, "--resume"]) == 0 and list((tmp_path / "r").iterdir()) == [older]
-    assert load(older / "stage1" / "config.json")["owners"] == ["a", "b", "c", "d"]

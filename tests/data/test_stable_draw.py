@@ -11,7 +11,7 @@ import soundfile
 from PIL import Image
 
 import decentralized as dl
-from decentralized.data.core.holdout import draw_by_content, split_validation, validation_split
+from decentralized.data.core.holdout import draw_by_content, validation_split
 from decentralized.data.dataset_loader import load_dataset
 from decentralized.peers.agreement.own_samples import read_own_samples
 from decentralized.utils.args import Config
@@ -90,15 +90,6 @@ def test_few_files_move_when_few_files_change(tmp_path, kind):
     paths[32].unlink()
     KINDS[kind][0](paths[31].with_stem("100"), np.random.default_rng(1))
     assert count_moved(before, find_file_parts(kind, root)) <= 5
-
-
-def test_older_rules_draw_files_by_their_place(tmp_path):
-    paths = sorted(fill_folder(tmp_path / "data", "imagefolder", 30))
-    data = load_dataset("imagefolder", tmp_path / "data", progress=False, rules=8)
-    labels = data.targets_n.new_tensor([0] * 10 + [1] * 10 + [2] * 10)
-    drawn = split_validation(labels, 0.2, seed=0)[1]
-    assert data.test_sources == tuple(str(paths[k].relative_to(tmp_path / "data")) for k in drawn)
-    assert validation_split(data, 0.1, 3)[1].tolist() == split_validation(data.targets_n, 0.1, 3)[1].tolist()
 
 
 def test_the_validation_set_of_a_manifest_stays_when_rows_are_sorted(tmp_path):
@@ -193,15 +184,13 @@ def test_copied_texts_of_a_table_stay_on_one_side(tmp_path):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("rules", [8, 9])
-def test_a_real_owner_draws_as_a_run_of_its_rules_does(tmp_path, rules):
+def test_a_real_owner_draws_as_a_simulated_run_does(tmp_path):
     make_table().to_csv(path := tmp_path / "own.csv", index=False)
-    config = Config(dataset_name="table", dataset_path=str(path), rules=rules)
+    config = Config(dataset_name="table", dataset_path=str(path))
     own = read_own_samples(config)
-    data = load_dataset("table", path, rules=rules)
+    data = load_dataset("table", path)
     assert own.arrays.test_sources == data.test_sources
     assert validation_split(own.arrays, 0.1, 3)[1].tolist() == validation_split(data, 0.1, 3)[1].tolist()
-    assert data.test_sources != load_dataset("table", path, rules=17 - rules).test_sources
 
 
 @pytest.mark.slow

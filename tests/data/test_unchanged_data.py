@@ -13,7 +13,6 @@ from decentralized.data.corrections.sample_lists import read_entries
 from decentralized.data.readers.time_series.series_files import read_series
 from decentralized.federated.exchange import configuration
 from decentralized.utils.errors import UsageError
-from decentralized.utils.stored.formats import Rules
 from tests.command import load, prune, same_tensors, train
 
 DAYS = np.arange(60)
@@ -29,10 +28,9 @@ def test_a_code_counts_only_where_it_is_no_measurement(tmp_path):
     failed = DAYS % 10 == 3
     columns = {"pressure": np.where(failed, -9, 990 + DAYS), "cold": DAYS % 20 - 9, "wind": np.where(failed, -9, DAYS)}
     files = [write_series(tmp_path / "a.csv", **columns)]
-    for rules, counts in (11, [6, 0, 6]), (10, [6, 3, 6]):
-        series = read_series(files, ReadOptions(rules=Rules(rules)))
-        again = read_series(files, ReadOptions(), series.read)
-        assert [np.isnan(one.values_DSF).sum((0, 1)).tolist() for one in (series, again)] == [counts, counts]
+    series = read_series(files, ReadOptions())
+    again = read_series(files, ReadOptions(), series.read)
+    assert [np.isnan(one.values_DSF).sum((0, 1)).tolist() for one in (series, again)] == [[6, 0, 6]] * 2
 
 
 def test_a_site_keeps_its_dots_and_its_years_are_joined(tmp_path):
@@ -42,14 +40,13 @@ def test_a_site_keeps_its_dots_and_its_years_are_joined(tmp_path):
 
 
 @pytest.mark.filterwarnings("ignore::UserWarning")
-@pytest.mark.parametrize(("rules", "metric"), [(11, "test_macro_auroc"), (10, "test_rmse")])
-def test_nan_among_zeros_and_ones_is_an_unknown_label(tmp_path, rules, metric):
+def test_nan_among_zeros_and_ones_is_an_unknown_label(tmp_path):
     X = torch.from_numpy(np.random.default_rng(0).normal(size=(120, 3)))
     y = (X > 0).float().masked_fill(X.abs() < 0.2, torch.nan)
     flags = {"workers": 2, "epochs": 1, "results_dir": tmp_path, "run_name": "run", "plots": False}
-    run = dl.train((X, y), rules=rules, compare_alone=False, **flags)
+    run = dl.train((X, y), compare_alone=False, **flags)
     assert dl.train((X, y), compare_alone=False, **flags).folder == run.folder
-    assert metric in load(dl.open(run.folder, data=(X, y)).stage / "summary.json")
+    assert "test_macro_auroc" in load(dl.open(run.folder, data=(X, y)).stage / "summary.json")
 
 
 @pytest.mark.parametrize(("name", "save"), [

@@ -87,7 +87,7 @@ def test_the_way_of_devices_leads_to_the_same_place(name):
     settings = TRAININGS[name] | dict(dtype="float64")
     job = a_job("cpu", **settings)
     expected = trained(job)
-    with mock.patch("utils.process.devices.is_accelerator", return_value=True):
+    with mock.patch("decentralized.utils.process.devices.is_accelerator", return_value=True):
         padded = a_job("cpu", **settings)
         result = trained(padded)
     assert padded.engine.layout.D % 32 == 0 or settings["model"] == "normed"  # made by hand
@@ -193,7 +193,7 @@ def on_branches(fork: bool, join: bool):
             if join:
                 own.wait_stream(stream)
 
-    return mock.patch("workers.engines.step_graph._on_branches", run)
+    return mock.patch("decentralized.workers.engines.step_graph._on_branches", run)
 
 
 def a_cpu_tensor_in_an_operator():
@@ -244,7 +244,8 @@ def a_measured_recording_that_does_something_else():
         with mock.patch.object(graph, "_lr", 0.0625):
             plain(graph, fleet, row)
 
-    plain, fastest = StepGraph._step_row, mock.patch("workers.tuning.fastest", return_value=("graph", True))
+    plain = StepGraph._step_row
+    fastest = mock.patch("decentralized.workers.tuning.fastest", return_value=("graph", True))
     with mock.patch.object(StepGraph, "_step_row", baked), fastest:
         a_job("cuda", model="cnn", engine="measure")
 
@@ -330,7 +331,7 @@ def the_first_rate_of_the_check_baked_into_the_graph():
 
 
 def a_batch_that_the_graph_does_not_see():
-    with mock.patch("workers.engines.step_graph.dataclasses.fields", lambda batch: []):
+    with mock.patch("decentralized.workers.engines.step_graph.dataclasses.fields", lambda batch: []):
         same_on_both(trained, **TRAININGS["cnn"])
 
 

@@ -98,7 +98,7 @@ def parts_of(log: Log, job: Job, folder) -> dict[str, tuple[tuple[int, int], str
 @pytest.mark.slow
 @pytest.mark.parametrize("model,engine,workers", BUDGETS)
 @in_own_process
-@mock.patch("workers.engines.step_graph.GRAPHED_ROWS", 16)
+@mock.patch("decentralized.workers.engines.step_graph.GRAPHED_ROWS", 16)
 def test_training_and_evaluation_are_in_the_budget(model, engine, workers, tmp_path):
     size = dict(num_workers=workers, dirichlet=False, batch_size=2, max_train=min(1280, 8 * workers))
     with stand_in() as log:
@@ -176,7 +176,7 @@ def test_bad_workers_do_not_wait(attack):
 @in_own_process
 def test_an_exchange_between_processes_does_not_wait(mode):
     """Half of the workers are another process's; what it sends does not arrive."""
-    processes = mock.patch.multiple("workers.parallel.distributed", rank=lambda: 0, world=lambda: 2)
+    processes = mock.patch.multiple("decentralized.workers.parallel.distributed", rank=lambda: 0, world=lambda: 2)
     network = mock.patch.multiple("torch.distributed", P2POp=mock.Mock(), batch_isend_irecv=lambda operations: [])
     with stand_in() as log, processes, network:
         job = a_job("cuda", model="mlp", num_workers=16, mode=mode, dirichlet=False)

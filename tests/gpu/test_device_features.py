@@ -15,7 +15,6 @@ from decentralized.training.setup.build import build
 from decentralized.training.trainer import train
 from decentralized.utils.args import Config
 from decentralized.utils.registry import NETWORKS
-from decentralized.utils.stored.formats import Rules
 from decentralized.utils.stored.run_files import read_predictions
 from tests.gpu.stand_in import DeviceTensor, stand_in
 from tests.own_process import in_own_process
@@ -30,8 +29,6 @@ def test_features_are_computed_on_the_device_which_does_not_keep_the_network():
         os.environ["XDG_CACHE_HOME"] = folder
         expected = build(Config(device="cpu", **SETTINGS))
         with stand_in() as log:
-            build(Config(device="cuda", rules=int(Rules.before("has_published_use")), **SETTINGS))
-            assert not log.kernels["convolution"] and len(list_features()) == 1
             job = build(Config(device="cuda", **SETTINGS))
             assert log.kernels["convolution"] >= (243 + 359) / 32 and len(list_features()) == 2
             assert torch.equal(job.samples.inputs_n.cpu(), expected.samples.inputs_n)

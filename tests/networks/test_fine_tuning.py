@@ -1,6 +1,5 @@
 """Published networks start from all their weights, and take the user's images."""
 
-import copy
 
 import numpy as np
 import pytest
@@ -21,8 +20,8 @@ from decentralized.training.measuring.final_result import write_model
 from decentralized.training.prediction.trained_model import open_model
 from decentralized.training.setup.build import build
 from decentralized.utils.args import Config
-from decentralized.utils.config.network_defaults import FINE_TUNING_SGD
 from decentralized.utils.config.parser import make_config
+from decentralized.utils.config.presets import FINE_TUNING_SGD
 from decentralized.valuation.args import ValuationConfig
 from tests import import_beside_torchvision
 from tests.command import same_tensors, train
@@ -111,14 +110,13 @@ def test_an_export_takes_the_images_of_the_user(tmp_path, publish):
 
 @pytest.mark.ci_every(2)
 @pytest.mark.slow
-@pytest.mark.parametrize("rules, kernel", [(10, 3), (11, 7)])
-def test_the_model_of_a_run_decides_the_first_layer_and_the_head(rules, kernel, tmp_path, publish):
+def test_the_model_of_a_run_decides_the_first_layer_and_the_head(tmp_path, publish):
     publish("resnet18")
-    first = build(configure(pretrained=True, rules=rules, image_size=32))
+    first = build(configure(pretrained=True, image_size=32))
     nn.init.normal_(networks.head(first.model).weight, std=0.1)
     path = tmp_path / "model.safetensors"
     write_model(first, first.make_fleet(), first.engine.rows([first.model], torch.float32), path)
-    assert find_stem(open_model(path).network)[1].kernel_size == (kernel, kernel)
+    assert find_stem(open_model(path).network)[1].kernel_size == (7, 7)
     for flags in ({}, {"pretrained": True, "image_size": 32}):
         torch.testing.assert_close(answer(build(configure(weights=str(path), **flags))), answer(first))
     assert configure(weights=str(path)).lr == first.config.lr
@@ -160,7 +158,7 @@ def test_only_small_square_images_of_one_size_are_left_to_the_network(sizes, sid
 
 def test_flags_win_over_the_defaults_of_fine_tuning():
     assert configure(pretrained=True).lr == FINE_TUNING_SGD["lr"]
-    assert configure(pretrained=True, lr=0.05).lr == configure(pretrained=True, rules=10).lr == 0.05
+    assert configure(pretrained=True, lr=0.05).lr == 0.05
     assert configure(pretrained=True, momentum=0.9).lr < FINE_TUNING_SGD["lr"]
     assert configure(pretrained=True, model="squeezenet").optimizer == "sgd"
 
@@ -209,19 +207,8 @@ def test_a_batch_norm_in_evaluation_keeps_its_statistics(how, tmp_path, capsys):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("name", ["resnet18", "resnet50"])
-def test_residual_branches_start_at_zero_from_format_11_on(name):
-    for rules in (10, 11):
-        block = networks.load_model(name, 10, (1, 8, 8), rules=rules).layer1[1]
-        inputs = torch.rand(2, block.conv1.in_channels, 4, 4)
-        assert torch.equal(block(inputs), inputs) == (rules == 11) == (configure(rules=rules).warmup_step > 0)
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize("is_saved_pretrained", [True, False])
-def test_a_program_loads_its_weights_with_and_without_pretrained(is_saved_pretrained, publish):
-    publish("resnet18")
-    saved = networks.load_model("resnet18", 10, (3, 32, 32), pretrained=is_saved_pretrained).eval()
-    loaded = copy.deepcopy(networks.load_model("resnet18", 10, (3, 32, 32), pretrained=not is_saved_pretrained)).eval()
-    loaded.load_state_dict(saved.state_dict())
-    images = torch.rand(2, 3, 32, 32)
-    assert torch.equal(loaded(images), saved(images)) and (saved.conv1.stride == (2, 2)) == is_saved_pretrained
+def test_residual_branches_start_at_zero_where_weights_will_be_loaded(name):
+    block = networks.load_model(name, 10, (1, 8, 8), is_from_scratch=False).layer1[1]
+    inputs = torch.rand(2, block.conv1.in_channels, 4, 4)
+    assert torch.equal(block(inputs), inputs)
+    assert configure().warmup_step > 0

@@ -70,7 +70,8 @@ def reviews(tmp_path):
 def test_a_classifier_gives_what_transformers_gives(encoder):
     """However many tokens fill up a text."""
     assert read_text_ends(str(encoder)) == ([2], [3])
-    network = load_model(f"hf:{encoder}", 2, (6,), pretrained=True, seed=0, sizes={"vocabulary": 16}, rules=7).eval()
+    sizes = {"vocabulary": 16, "library_head": "texts"}
+    network = load_model(f"hf:{encoder}", 2, (6,), pretrained=True, seed=0, sizes=sizes).eval()
     texts = [[4, 5, 6], [4, 8, 6, 7, 9, 5], []]
     tokens_BT = torch.full((3, 6), 15)
     for row_T, text in zip(tokens_BT, texts, strict=True):

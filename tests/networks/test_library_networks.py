@@ -1,8 +1,10 @@
 """Networks of torchvision and timm load their states, and end in one linear layer."""
 
+import json
 from functools import partial
 
 import pytest
+import safetensors.torch
 import torch
 from torch import nn
 
@@ -16,18 +18,20 @@ from decentralized.networks.kernels import guard_narrow_strided_layers
 from decentralized.networks.model_files import read_metadata
 from decentralized.networks.pretrained import load_pretrained
 from decentralized.networks.randomness import is_random
-from decentralized.networks.weight_files import start_from
+from decentralized.networks.weight_files import copy_weights, read_state
 from decentralized.training.personal.owner_fit import compute_hidden
 from decentralized.training.setup.build import build
 from decentralized.training.setup.execution import choose_layout
 from decentralized.training.setup.start_weights import read_weights
 from decentralized.utils.errors import UsageError
+from decentralized.utils.registry import NETWORKS
 from decentralized.valuation.features import features_of
 from tests import import_beside_torchvision
 from tests.networks.test_fine_tuning import configure, make_small_network
 from tests.runs import digits_job, recorded
 
 SHAPE = (3, 32, 32)
+TIMM_HEAD = {"keeps_timm_head": True}
 SHALLOW = {
     "deit_tiny_distilled_patch16_224": {"depth": 1},
     "repvit_m0_9": {"depth": (1, 1, 1, 1), "embed_dim": (16, 16, 16, 16)},
@@ -49,10 +53,10 @@ def timm(monkeypatch):
     return timm
 
 
-def check_reloading(model, name, path, **notes):
-    networks.save_model(model.state_dict(), path, networks.model_metadata(name, 4, SHAPE, **notes))
+def check_reloading(model, name, path):
+    networks.save_model(model.state_dict(), path, {"model": name, "num_outputs": 4, "input_shape": SHAPE})
     images = torch.rand(2, *SHAPE)
-    assert torch.equal(networks.load_trained(path)(images), model.eval()(images))
+    assert torch.equal(networks.load_model(path)(images), model.eval()(images))
 
 
 @pytest.mark.slow
@@ -60,7 +64,7 @@ def test_a_network_that_asks_for_the_version_of_its_state(publish, tmp_path):
     name = "torchvision:mnasnet0_5"
     path = publish(name)
     model = networks.load_model(name, 4, SHAPE, pretrained=True)
-    assert start_from(model, path) == ["classifier.1.weight", "classifier.1.bias"]
+    assert copy_weights(model, read_state(path), name)[0] == ["classifier.1.weight", "classifier.1.bias"]
     check_reloading(model, name, tmp_path / "model.safetensors")
     model.classifier[0].p = 0.0
     assert not is_random(model, torch.rand(2, *SHAPE))
@@ -85,7 +89,6 @@ def test_files_with_the_former_names_of_torchvision(name, models, tmp_path, monk
 
     torch.save({f"net.{key}": tensor for key, tensor in published.items()}, tmp_path / "own.pth")
     assert read_weights(tmp_path / "own.pth", model, has_meaning=False).keys() == state.keys()
-    assert read_weights(tmp_path / "own.pth", model, has_meaning=False, rules=11).keys() == published.keys()
 
 
 def test_a_network_with_the_former_names_keeps_them():
@@ -102,14 +105,12 @@ def test_inceptions_get_pixels_from_minus_one_to_one(name, channels, monkeypatch
     monkeypatch.setattr(torch.hub, "load_state_dict_from_url", lambda *_, **__: model.state_dict())
     load_pretrained(model, name, "fc")
     assert model.pixels == ((0.5,) * channels,) * 2
-    load_pretrained(model, name, "fc", rules=11)
-    assert max(model.pixels[1]) < 0.23
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("name", SHALLOW)
 def test_one_linear_layer_computes_what_the_heads_of_timm_did(name, timm, tmp_path):
-    original = networks.load_model(f"timm:{name}", 4, SHAPE, rules=11).eval()
+    original = networks.load_model(f"timm:{name}", 4, SHAPE, sizes=TIMM_HEAD).eval()
     for key, parameter in original.named_parameters():
         if key.startswith("head"):
             nn.init.normal_(parameter, std=0.1)
@@ -134,7 +135,7 @@ def test_a_replaced_convolution_works_with_the_methods_of_timm(timm):
 
 @pytest.mark.slow
 def test_a_state_of_repvit_with_one_head_loads(timm):
-    original = networks.load_model("timm:repvit_m0_9", 4, SHAPE, pretrained=True, rules=11)
+    original = networks.load_model("timm:repvit_m0_9", 4, SHAPE, pretrained=True, sizes=TIMM_HEAD)
     model = networks.load_model("timm:repvit_m0_9", 4, SHAPE, pretrained=True)
     model.load_state_dict(original.state_dict())
     images = torch.rand(4, *SHAPE)
@@ -142,9 +143,13 @@ def test_a_state_of_repvit_with_one_head_loads(timm):
 
 
 @pytest.mark.slow
-def test_two_heads_are_named_as_the_cause(timm):
+def test_two_heads_are_named_as_the_cause(timm, monkeypatch):
+    def create(outputs, shape):
+        return timm.create_model("deit_tiny_distilled_patch16_224", num_classes=outputs, in_chans=shape[0], img_size=32)
+
+    monkeypatch.setitem(NETWORKS, "distilled", create)
     with pytest.raises(UsageError, match="averages two heads"):
-        build(configure(model="timm:deit_tiny_distilled_patch16_224", pretrained=False, image_size=32, rules=11))
+        build(configure(model="distilled", pretrained=False, image_size=32))
 
 
 @pytest.mark.slow
@@ -173,11 +178,14 @@ def test_a_checkpoint_of_timm_keeps_a_head_that_fits(classes, timm, tmp_path):
 @pytest.mark.slow
 @pytest.mark.parametrize("pretrained, adaptation", [(True, {"feature_norm": 64}), (True, {}), (False, {})])
 def test_a_repvit_of_format_11_loads_with_one_head_or_two(pretrained, adaptation, timm, tmp_path):
-    model = networks.load_model("timm:repvit_m0_9", 4, SHAPE, pretrained, rules=11, adaptation=adaptation)
+    model = networks.load_model("timm:repvit_m0_9", 4, SHAPE, pretrained, sizes=TIMM_HEAD, adaptation=adaptation)
     nn.init.normal_(networks.head(model).weight)
     path = tmp_path / "model.safetensors"
-    check_reloading(model, "timm:repvit_m0_9", path, rules=11, adaptation=adaptation)
-    assert ("sizes" in read_metadata(path)) == pretrained  # --weights builds the network by them
+    stored = {"model": "timm:repvit_m0_9", "num_outputs": 4, "input_shape": SHAPE, "adaptation": adaptation}
+    safetensors.torch.save_file(model.state_dict(), path, {"network": json.dumps(stored | {"format": 11})})
+    images = torch.rand(2, *SHAPE)
+    assert torch.equal(networks.load_model(path)(images), model.eval()(images))
+    assert read_metadata(path)["sizes"]["has_reset_head"] == pretrained  # --weights builds the network by them
 
 
 @pytest.mark.slow
@@ -195,7 +203,6 @@ def test_a_pooling_that_changes_nothing_is_skipped(name, side):
 def test_a_layout_in_which_pytorch_crashes_is_avoided(channels, stride, is_safe):
     model = nn.Conv2d(channels, 48, 1, stride)
     assert choose_layout(configure(), model) is (None if is_safe else False)
-    assert choose_layout(configure(rules=11), model) is None
     guard_narrow_strided_layers(model)
     assert model(torch.rand(2, 8, 8, channels).movedim(-1, 1)).is_contiguous() != is_safe
     if not is_safe:

@@ -10,7 +10,7 @@ from sklearn.datasets import load_digits
 from torch import nn
 
 import decentralized as dl
-from decentralized.networks import load_trained
+from decentralized.networks import load_model
 from decentralized.utils.errors import UsageError
 from tests.command import prune, train
 
@@ -36,37 +36,37 @@ def test_frozen_weights_are_stored_once(pruned, copy_run):
     first, second = locate_models(copy_run(pruned))
     whole, own = map(safetensors.torch.load_file, (first, second))
     assert len(own) == 2 < len(whole)
-    state = load_trained(second).state_dict()
+    state = load_model(second).state_dict()
     assert all(torch.equal(state[name], tensor) for name, tensor in (whole | own).items())
     assert not any(torch.equal(whole[name], own[name]) for name in own)
 
 
 def test_the_first_model_stands_alone_and_a_pruned_one_says_what_it_needs(pruned, tmp_path):
     first, second = locate_models(pruned)
-    assert_equal(load_trained(shutil.copy(first, tmp_path)), load_trained(first))
+    assert_equal(load_model(shutil.copy(first, tmp_path)), load_model(first))
     with pytest.raises(UsageError, match="copy the whole folder of the run"):
-        load_trained(shutil.copy(second, tmp_path))
+        load_model(shutil.copy(second, tmp_path))
 
 
 @pytest.mark.slow
 def test_a_pruned_model_outlives_its_first_stage(pruned, copy_run, tmp_path):
     second = locate_models(copy_run(pruned))[1]
-    before = load_trained(second)
+    before = load_model(second)
     train(tmp_path, "--trainable", "head", "--seed", 1, "--overwrite")  # with other frozen weights
-    assert_equal(load_trained(tmp_path / "run/replaced-1/stage2_random_0.5/model.safetensors"), before)
+    assert_equal(load_model(tmp_path / "run/replaced-1/stage2_random_0.5/model.safetensors"), before)
 
 
 def test_an_earlier_result_keeps_its_pruned_model(pruned, copy_run, tmp_path):
-    before = load_trained(locate_models(copy_run(pruned))[1])
+    before = load_model(locate_models(copy_run(pruned))[1])
     prune(tmp_path, *FLAGS, "--epochs", 3, "--resume", "--stage", 1)
-    assert_equal(load_trained(locate_models(tmp_path / "run" / "epochs-2")[1]), before)
+    assert_equal(load_model(locate_models(tmp_path / "run" / "epochs-2")[1]), before)
 
 
 @pytest.mark.slow
 def test_a_run_starts_from_a_pruned_model(pruned, tmp_path):
     second = locate_models(pruned)[1]
     stage = train(tmp_path, "--weights", second, "--lr", 1e-12)
-    torch.testing.assert_close(*(load_trained(file).state_dict() for file in (stage / second.name, second)))
+    torch.testing.assert_close(*(load_model(file).state_dict() for file in (stage / second.name, second)))
 
 
 @pytest.mark.skipif(os.name != "posix", reason="needs the permissions of POSIX")

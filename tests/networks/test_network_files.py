@@ -13,7 +13,8 @@ from torch import nn
 
 from decentralized.data.core.arrays import Arrays
 from decentralized.data.tasks.classification import Classification
-from decentralized.networks import PRETRAINED, load_model, load_trained, model_metadata, save_model
+from decentralized.networks import PRETRAINED, load_model, save_model
+from decentralized.networks.fine_tuning import keep_published_stem
 from decentralized.training.prediction.trained_model import open_model
 from decentralized.training.setup.build import build
 from decentralized.training.trainer import train
@@ -30,6 +31,7 @@ pytestmark = pytest.mark.numpy1  # also runs with NumPy 1
 
 # Trained networks as files -----------------------------------------------------------------------------
 
+METADATA = {"model": "shufflenet", "num_outputs": 5, "input_shape": [3, 16, 16]}
 IMAGENET = (0.485, 0.456, 0.406), (0.229, 0.224, 0.225)  # mean and deviation of the pixels, as torchvision says
 
 
@@ -39,7 +41,7 @@ def saved(tmp_path: Path) -> tuple[nn.Module, Path]:
     model = load_model("shufflenet", 5, (3, 16, 16), seed=0)
     model(torch.rand(4, 3, 16, 16))
     path = tmp_path / "stage1" / "model.safetensors"
-    save_model(model.state_dict(), path, model_metadata("shufflenet", 5, (3, 16, 16), seed=7))
+    save_model(model.state_dict(), path, METADATA | {"seed": 7})
     return model.eval(), path
 
 
@@ -48,7 +50,7 @@ def test_save_and_load_round_trip(saved):
     model, path = saved
     images = torch.rand(3, 3, 16, 16)
     before = torch.get_rng_state()
-    for loaded in (load_trained(path), load_model(path), load_model(str(path), 5, [3, 16, 16])):
+    for loaded in (load_model(path), load_model(str(path), 5, [3, 16, 16])):
         assert not loaded.training and states_equal(model, loaded)
         with torch.no_grad():
             assert torch.equal(model(images), loaded(images))
@@ -79,7 +81,7 @@ def test_a_state_of_views_without_counters_in_channels_last_can_be_saved(saved):
             views[key] = part.view(o, h, w, i).permute(0, 3, 1, 2)
         else:
             views[key] = part.view(value.shape)
-    save_model(views, path, model_metadata("shufflenet", 5, (3, 16, 16)))
+    save_model(views, path, METADATA)
     loaded = load_model(path).state_dict()
     assert all(torch.equal(loaded[key], value) for key, value in state.items())
 
@@ -88,7 +90,7 @@ def test_a_state_of_views_without_counters_in_channels_last_can_be_saved(saved):
 def test_files_that_do_not_fit_are_refused_in_one_line(saved, tmp_path):
     model, path = saved
     good = path.read_bytes()
-    state, right = model.state_dict(), model_metadata("shufflenet", 5, (3, 16, 16))
+    state, right = model.state_dict(), METADATA
 
     def message(file, *args):
         with pytest.raises(UsageError) as caught:
@@ -119,8 +121,8 @@ def test_files_that_do_not_fit_are_refused_in_one_line(saved, tmp_path):
     assert "does not match" in message(path)
     save_model(state, path, right | {"model": "shuflenet"})
     with pytest.raises(UsageError, match="Did you mean 'shufflenet'"):
-        load_trained(path)
-    with pytest.raises(ValueError, match="model_metadata"):
+        load_model(path)
+    with pytest.raises(ValueError, match="metadata lacks"):
         save_model(state, path, {"model": "shufflenet"})
 
 
@@ -147,31 +149,30 @@ def _weights_file(hub: Path, name: str) -> Path:
 
 @pytest.mark.fast_cases(1)
 @pytest.mark.parametrize(
-    ("name", "shape", "fresh"),
+    ("name", "shape", "head", "summed"),
     [
-        ("squeezenet", (3, 32, 32), {"classifier.2"}),
-        ("shufflenet", (3, 32, 32), {"fc"}),
-        ("shufflenet", (1, 32, 32), {"fc", "conv1.0"}),
-        ("resnet18", (3, 32, 32), {"fc", "conv1"}),
-        ("resnet18", (3, 96, 96), {"fc"}),
+        ("squeezenet", (3, 32, 32), "classifier.2", None),
+        ("shufflenet", (3, 32, 32), "fc", None),
+        ("shufflenet", (1, 32, 32), "fc", "conv1.0.weight"),  # over the three colours
+        ("resnet18", (3, 32, 32), "fc", None),
+        ("resnet18", (3, 96, 96), "fc", None),
     ],
 )
-def test_format_10_loads_all_but_the_head_and_an_unlike_stem(hub, name, shape, fresh):
+def test_all_but_the_head_is_loaded(hub, name, shape, head, summed):
     published = torchvision.models.get_model(PRETRAINED[name]).state_dict()
     torch.save({key: torch.full_like(value, 2) for key, value in published.items()}, _weights_file(hub, name))
-    model = load_model(name, 1000, shape, pretrained=True, seed=0, rules=10)  # as many classes as ImageNet has
-    plain = load_model(name, 1000, shape, seed=0, rules=10)
+    model = load_model(name, 1000, shape, pretrained=True, seed=0)  # as many classes as ImageNet has
+    plain = load_model(name, 1000, shape, seed=0, adaptation=keep_published_stem(name), is_from_scratch=False)
     for key, value in model.state_dict().items():
-        if key.rpartition(".")[0] in fresh:
+        if key.rpartition(".")[0] == head:
             assert torch.equal(value, plain.state_dict()[key]), key
         else:
-            assert (value == 2).all(), key
+            assert (value == (6 if key == summed else 2)).all(), key
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("shape", "fresh"), [((1, 32, 32), {"classifier", "features.conv0"}),
-                                              ((3, 96, 96), {"classifier"})])  # fmt: skip
-def test_pretrained_densenet_knows_the_old_names_in_torchvisions_file(hub, shape, fresh):
+@pytest.mark.parametrize("shape", [(1, 32, 32), (3, 96, 96)])
+def test_pretrained_densenet_knows_the_old_names_in_torchvisions_file(hub, shape):
     """The published file says 'denselayer1.norm.1.weight' and has no counters; modules say 'denselayer1.norm1'."""
     published = torchvision.models.densenet121().state_dict()
     old = {
@@ -181,13 +182,13 @@ def test_pretrained_densenet_knows_the_old_names_in_torchvisions_file(hub, shape
     }
     assert "features.denseblock1.denselayer1.norm.1.running_mean" in old and not set(old) <= set(published)
     torch.save(old, _weights_file(hub, "densenet121"))
-    model = load_model("densenet121", 1000, shape, pretrained=True, seed=0, rules=10)
-    plain = load_model("densenet121", 1000, shape, seed=0, rules=10).state_dict()
+    model = load_model("densenet121", 1000, shape, pretrained=True, seed=0)
+    plain = load_model("densenet121", 1000, shape, seed=0, adaptation=keep_published_stem("densenet121")).state_dict()
     for key, value in model.state_dict().items():
-        if key.rpartition(".")[0] in fresh or key.endswith("num_batches_tracked"):
+        if key.rpartition(".")[0] == "classifier" or key.endswith("num_batches_tracked"):
             assert torch.equal(value, plain[key]), key
         else:
-            assert (value == 2).all(), key
+            assert (value == (6 / shape[0] if key == "features.conv0.weight" else 2)).all(), key
     odd = {key.replace("norm.1", "norm.3"): value for key, value in old.items()}
     torch.save(odd, _weights_file(hub, "densenet121"))
     with pytest.raises(UsageError, match="does not contain weights of densenet121"):
@@ -197,26 +198,18 @@ def test_pretrained_densenet_knows_the_old_names_in_torchvisions_file(hub, shape
 @pytest.mark.ci_every(2)
 @pytest.mark.slow
 @pytest.mark.filterwarnings("ignore:the model always gives the same prediction")
-@pytest.mark.parametrize(
-    ("name", "shape", "rules", "theirs"),
-    [
-        ("squeezenet", (3, 32, 32), None, True),
-        ("squeezenet", (3, 32, 32), 2, False),  # as it was
-        ("squeezenet", (1, 32, 32), 10, False),  # the first convolution is fresh
-        pytest.param("resnet18", (3, 8, 8), 10, False, marks=pytest.mark.slow),  # here too
-    ],
-)
-def test_pixels_are_normalized_as_the_first_layer_knows_them(hub, monkeypatch, tmp_path, name, shape, rules, theirs):
+@pytest.mark.parametrize(("name", "shape"), [("squeezenet", (3, 32, 32)), ("resnet18", (3, 8, 8))])
+def test_pixels_are_normalized_as_the_first_layer_knows_them(hub, monkeypatch, tmp_path, name, shape):
     """The model's file says how, so that it predicts as it was tested."""
     torch.save(torchvision.models.get_model(PRETRAINED[name]).state_dict(), _weights_file(hub, name))
     pictures = torch.randint(0, 100, (60, *shape), generator=torch.manual_seed(0), dtype=torch.uint8)
     labels = torch.arange(60) % 2
     arrays = Arrays(pictures[:40], labels[:40], pictures[40:], labels[40:], Classification(("a", "b")))
     monkeypatch.setitem(DATASETS, "dark", lambda path, options: arrays)
-    config = Config(dataset_name="dark", model=name, pretrained=True, rules=rules, num_workers=2, min_shard=2, epochs=1,
+    config = Config(dataset_name="dark", model=name, pretrained=True, num_workers=2, min_shard=2, epochs=1,
                     lr=1e-3, quiet=True, threads=1, image_size=shape[-1])  # fmt: skip
     job = build(config)
-    mean_C, std_C = map(torch.tensor, IMAGENET) if theirs else (job.dataset.mean_C, job.dataset.std_C)
+    mean_C, std_C = map(torch.tensor, IMAGENET)
     train(job, tmp_path / "run")
     model = open_model(tmp_path / "run" / "model.safetensors")
     for samples in (job.samples, job.test_samples, model):

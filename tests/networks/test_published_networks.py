@@ -78,9 +78,10 @@ def publish(folder, name, seed=0):
     return network
 
 
-def load(folder, outputs=3, shape=(6,), seed=0, **options):
+def load(folder, outputs=3, shape=(6,), seed=0, library_head="", **options):
     """Return the pretrained network of a folder, for evaluation."""
-    return load_model(f"hf:{folder}", outputs, shape, True, seed, {"vocabulary": V}, **options).eval()
+    sizes = {"vocabulary": V, "library_head": library_head}
+    return load_model(f"hf:{folder}", outputs, shape, True, seed, sizes, **options).eval()
 
 
 def run_alone(network, name="logits"):
@@ -123,15 +124,16 @@ def check_rebuilt(model, outputs, inputs_B, folder):
     assert torch.equal(again.eval()(inputs_B), model(inputs_B))
 
 
-@pytest.mark.parametrize(("name", "rules"), [
-    *((name, 8) for name in NETWORKS if name != "resnet"), *((name, 7) for name in ("bert", "gpt2", "llama", "dinov2")),
+@pytest.mark.parametrize(("name", "library_head"), [
+    *((name, "") for name in NETWORKS if name != "resnet"),
+    ("bert", "texts"), ("gpt2", "language"), ("llama", "language"), ("dinov2", "images"),
 ])  # fmt: skip
-def test_a_network_is_built_again_from_its_description(tmp_path, name, rules):
+def test_a_network_is_built_again_from_its_description(tmp_path, name, library_head):
     publish(tmp_path, name)
     inputs_B = torch.randn(2, 1, 12, 10) if name in PROCESSORS else TOKENS_BT
     is_language = name in ("gpt2", "llama")
-    model = load(tmp_path, V if is_language else 4, inputs_B.shape[1:], rules=rules)
-    assert hasattr(model, "published") == (rules == 8)
+    model = load(tmp_path, V if is_language else 4, inputs_B.shape[1:], library_head=library_head)
+    assert hasattr(model, "published") == (not library_head)
     for one in (copy.deepcopy(model), add_lora(copy.deepcopy(model), 2, 0)):
         check_network(name, one, inputs_B, (6, V) if is_language else (4,))
     check_rebuilt(model, 4, inputs_B, tmp_path)
@@ -225,8 +227,7 @@ def test_a_sentence_encoder_has_its_further_modules(tmp_path):
 def test_a_sentence_encoder_may_ask_for_small_letters(tmp_path):
     publish(tmp_path, "mpnet")
     write_json(tmp_path / "sentence_bert_config.json", {"do_lower_case": True})
-    found = [Tokenizer(rules_of(f"hf:{tmp_path}", rules)).encoded(["The film"])[0].tolist() for rules in (8, 7)]
-    assert found == [[4, 5], [3, 5]]
+    assert Tokenizer(rules_of(f"hf:{tmp_path}")).encoded(["The film"])[0].tolist() == [4, 5]
 
 
 def test_a_decoder_classifies_without_a_token_for_padding(tmp_path):
@@ -244,25 +245,26 @@ def test_a_language_model_begins_and_ends_texts_with_its_own_tokens(tmp_path, na
     torch.testing.assert_close(found_TV, expected_TV, rtol=0, atol=1e-4)
 
 
-@pytest.mark.parametrize("rules", [7, 8])
-def test_the_likeliest_text_ends(tmp_path, rules):
+@pytest.mark.parametrize("library_head", ["language", ""])
+def test_the_likeliest_text_ends(tmp_path, library_head):
     network = publish(tmp_path, "gpt2").requires_grad_(False)
     network.transformer.ln_f.weight.zero_()
     network.transformer.ln_f.bias.fill_(1.0)
     network.lm_head.weight[2] = 1.0  # whatever came before, the text ends
     network.save_pretrained(tmp_path)
     reading = {"tokenizer": rules_of(f"hf:{tmp_path}")}
-    model = types.SimpleNamespace(network=load(tmp_path, V, rules=rules), reading=reading, input_shape=(6,))
+    loaded = load(tmp_path, V, library_head=library_head)
+    model = types.SimpleNamespace(network=loaded, reading=reading, input_shape=(6,))
     assert written(model, "the film", 3, temperature=0) == "the film"
 
 
-@pytest.mark.parametrize("rules", [7, 8])
+@pytest.mark.parametrize("library_head", ["texts", ""])
 @pytest.mark.parametrize("name", ["roberta", "mpnet"])
-def test_positions_that_begin_after_the_padding_are_counted(tmp_path, name, rules):
+def test_positions_that_begin_after_the_padding_are_counted(tmp_path, name, library_head):
     publish(tmp_path, name)
-    assert load(tmp_path, shape=(8,), rules=rules)(torch.full((1, 8), 4)).shape == (1, 3)
+    assert load(tmp_path, shape=(8,), library_head=library_head)(torch.full((1, 8), 4)).shape == (1, 3)
     with pytest.raises(UsageError, match="at most 8 tokens of a text, not 9: use --context 8"):
-        load(tmp_path, shape=(9,), rules=rules)
+        load(tmp_path, shape=(9,), library_head=library_head)
 
 
 def test_an_adapter_is_merged_into_its_base(tmp_path, transformers, peft):
@@ -374,7 +376,7 @@ def test_networks_of_timm_load_by_their_names_on_the_hub(of_timm, tmp_path):
 
 @pytest.mark.parametrize(("flags", "is_pretrained"), [
     ({"protocol": "ridge"}, True), ({"trainable": "head"}, True), ({"trainable": "lora"}, True), ({}, False),
-    ({"protocol": "ridge", "rules": 7}, False), ({"trainable": "head", "weights": "own.pt"}, False),
+    ({"trainable": "head", "weights": "own.pt"}, False),
 ])  # fmt: skip
 def test_a_frozen_network_of_timm_is_pretrained(flags, is_pretrained):
     assert find_defaults({"model": "timm:resnet18", **flags})[1].get("pretrained", False) == is_pretrained
@@ -445,15 +447,13 @@ def test_a_module_that_would_be_used_otherwise_is_refused(tmp_path, file, settin
     build = load_network(str(tmp_path))
     with pytest.raises(UsageError, match=f"with {next(iter(setting))}, which is not supported"):
         build(3, (6,), V, True)
-    assert build(3, (6,), V, True, rules=8).eval()(TOKENS_BT).shape == (3, 3)
 
 
 def test_an_adapter_reads_small_letters_where_its_base_does(tmp_path):
     publish(tmp_path / "base", "mpnet")
     write_json(tmp_path / "base" / "sentence_bert_config.json", {"do_lower_case": True})
     write_json(tmp_path / "adapter" / "adapter_config.json", {"base_model_name_or_path": str(tmp_path / "base")})
-    tokenizers = [Tokenizer(rules_of(f"hf:{tmp_path / 'adapter'}", rules)) for rules in (9, 8)]
-    assert [tokenizer.encoded(["The film"])[0].tolist() for tokenizer in tokenizers] == [[4, 5], [3, 5]]
+    assert Tokenizer(rules_of(f"hf:{tmp_path / 'adapter'}")).encoded(["The film"])[0].tolist() == [4, 5]
 
 
 @pytest.mark.parametrize(("H", "W", "share"), [(60, 90, 1.0), (91, 40, 0.875), (50, 47, 0.8), (30, 30, 1.0)])
@@ -469,4 +469,4 @@ def test_weights_of_timm_may_ask_for_a_border(H, W, share):
     prepared = read_timm_processor(settings, (3, H, W)).prepare_images(scaled_3HW[None])[0]
     torch.testing.assert_close(prepared, expected, atol=0.03, rtol=0)
     centre = read_timm_processor(settings | {"crop_mode": "center"}, (3, H, W))
-    assert read_timm_processor(settings, (3, H, W), rules=8) == centre
+    assert read_timm_processor(settings, (3, H, W), ignores_border=True) == centre

@@ -15,7 +15,8 @@ from decentralized import main
 from decentralized.networks import features
 from decentralized.networks.lora import add_lora
 from decentralized.utils import hub
-from decentralized.utils.config.defaults import find_defaults, models_language
+from decentralized.utils.config.defaults import find_defaults
+from decentralized.utils.config.preset_conditions import models_language
 from decentralized.utils.errors import UsageError
 from tests.command import refused
 from tests.networks import test_published_networks as published
@@ -55,8 +56,8 @@ def words(tmp_path, tmp_path_factory):
     return ["--model", f"hf:{tmp_path}", *paths, *flags]
 
 
-def find_context(folder, **flags):
-    return find_defaults({"dataset_name": "text", "model": f"hf:{folder}", **flags})[1].get("context")
+def find_context(folder):
+    return find_defaults({"dataset_name": "text", "model": f"hf:{folder}"})[1].get("context")
 
 
 # ---- files that cannot be fetched -----------------------------------------------------------------------------------
@@ -121,20 +122,18 @@ def test_an_encoder_on_a_decoder_gives_the_state_of_its_last_token(tmp_path, pub
     model = load(tmp_path)
     torch.testing.assert_close(features(model, TOKENS_BT), torch.stack([states_TF[-1] for states_TF in states]))
     assert not models_language(f"hf:{tmp_path}")
-    assert models_language(f"hf:{tmp_path}", rules=12)
     published.check_rebuilt(model, 3, TOKENS_BT, tmp_path)
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("rules", "kind"), [(13, "classification"), (12, "language")])
-def test_a_run_on_a_decoder_continues_with_the_task_of_its_format(tmp_path, publish, words, rules, kind):
+def test_a_run_on_a_decoder_continues_as_a_classifier(tmp_path, publish, words):
     publish("qwen3", "lasttoken")
-    assert main.main([*words, "--rules", rules]) == 0
+    assert main.main(words) == 0
     assert main.main([*words, "--resume", "--epochs", 2]) == 0
     weights = tmp_path / "results" / "run" / "stage1" / "model.safetensors"
     assert main.main([*words, "--weights", weights, "--run_name", "next"]) == 0
     for name in ("run", "next"):
-        assert dl.open(tmp_path / "results" / name).record["task"]["kind"] == kind
+        assert dl.open(tmp_path / "results" / name).record["task"]["kind"] == "classification"
 
 
 @pytest.mark.slow
@@ -168,21 +167,18 @@ def test_the_stated_length_is_the_default(tmp_path, publish, name, encoder_lengt
     write_json(tmp_path / "sentence_bert_config.json", {"max_seq_length": encoder_length})
     write_json(tmp_path / "tokenizer_config.json", {"model_max_length": tokenizer_length})
     assert find_context(tmp_path) == context
-    assert find_context(tmp_path, rules=12) is None
     (tmp_path / "modules.json").unlink()
     assert find_context(tmp_path) is None
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("flags", "length", "is_warned"), [
-    ("", 6, False), ("--context 9", 9, True), ("--rules 12", 12, False),
-])  # fmt: skip
+@pytest.mark.parametrize(("flags", "length", "is_warned"), [("", 6, False), ("--context 9", 9, True)])
 def test_a_run_cuts_texts_as_the_publisher_does(tmp_path, publish, words, capsys, flags, length, is_warned):
     publish("bert")
     write_json(tmp_path / "sentence_bert_config.json", {"max_seq_length": 8})
     words += ["--trainable", "head"]
     assert main.main([*words, *flags.split()]) == 0
-    assert main.main([*words, *flags.replace("--rules 12", "").split(), "--resume", "--epochs", 2]) == 0
+    assert main.main([*words, *flags.split(), "--resume", "--epochs", 2]) == 0
     output = capsys.readouterr().err
     assert ("differ from the publisher's: use --context 6" in output) == is_warned
     assert "keeps all of them" not in output

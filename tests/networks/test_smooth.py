@@ -2,6 +2,7 @@
 
 import copy
 import json
+from unittest import mock
 
 import pytest
 import safetensors.torch
@@ -10,9 +11,9 @@ from sklearn.datasets import load_digits
 from torch import nn
 
 import decentralized as dl
-from decentralized import main, main_pruned
+from decentralized import main
 from decentralized.data.tasks.task import task_of
-from decentralized.networks import load_model, load_trained
+from decentralized.networks import load_model
 from decentralized.networks.architectures.smooth import ENLARGED, SCALE, ResidualBlock, enlarge_weights, smooth_layers
 from decentralized.training.setup.build import make_network, warn_of_large_rate
 from decentralized.utils.args import Config
@@ -59,12 +60,13 @@ def test_weights_before_batch_norm_are_enlarged():
 
 @pytest.mark.fast_cases(1)
 @pytest.mark.parametrize("name", ["resnet9_smooth", "resnet18"])
-def test_networks_begin_with_larger_weights_since_format_6(name):
+def test_networks_begin_with_larger_weights(name):
     task = task_of({"kind": "classification", "names": ["a", "b"]})
-    flags = {"rules": 14}, {"smooth_layers": True}, {"smooth_layers": True, "rules": 5}
-    networks = [make_network(Config(model=name, **given), task, (1, 16, 16), seed=3) for given in flags]
-    plain, now, then = (next(network.parameters()) for network in networks)
-    assert torch.equal(now, ENLARGED * plain) and torch.equal(then, plain)
+    config = Config(model=name, smooth_layers=True)
+    enlarged = next(make_network(config, task, (1, 16, 16), seed=3).parameters())
+    with mock.patch(f"{make_network.__module__}.enlarge_weights"):
+        plain = next(make_network(config, task, (1, 16, 16), seed=3).parameters())
+    assert torch.equal(enlarged, ENLARGED * plain)
 
 
 @pytest.mark.fast_cases(2)
@@ -91,33 +93,23 @@ def test_average_pooling_sees_the_same_windows():
 def test_a_smooth_run_is_read_again(tmp_path, capsys):
     words = ["--smooth_layers", "--max_train", "60", "--num_workers", "2", "--epochs", "1", "--quiet", "--no-plots"]
     assert main.main([*words, "--model", "cnn", "--results_dir", str(tmp_path), "--run_name", "a"]) == 0
-    model = load_trained(tmp_path / "a" / "stage1" / "model.safetensors")
+    model = load_model(tmp_path / "a" / "stage1" / "model.safetensors")
     assert isinstance(model[1], nn.AvgPool2d) and isinstance(model[2], nn.GELU)
     code = main.main([*words, "--model", "mlp_smooth", "--results_dir", str(tmp_path)])
     assert "remove the flag" in refused(capsys, code)
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("rules", "lr", "wd", "features"), [("7", 0.004, 0.1, 256), ("6", 0.1, 0.0005, 64)])
-def test_the_network_and_its_settings_follow_the_format(tmp_path, rules, lr, wd, features):
-    words = ["--model", "resnet9_smooth", "--max_train", "64", "--num_workers", "2", "--epochs", "1", "--rules", rules]
+def test_the_network_has_its_own_settings(tmp_path):
+    words = ["--model", "resnet9_smooth", "--max_train", "64", "--num_workers", "2", "--epochs", "1"]
     assert main.main([*words, "--results_dir", str(tmp_path), "--run_name", "a", "--quiet", "--no-plots"]) == 0
     config = dl.open(tmp_path / "a").config
-    assert (config["lr"], config["wd"], config["batch_size"]) == (lr, wd, 32)
-    assert load_trained(tmp_path / "a" / "stage1" / "model.safetensors")[-1].in_features == features
-
-
-@pytest.mark.slow
-def test_an_overwritten_stage_2_has_the_network_of_an_older_stage_1(tmp_path):
-    words = ["--model", "resnet9_smooth", "--max_train", "64", "--num_workers", "2", "--epochs", "1", "--quiet",
-             "--results_dir", str(tmp_path), "--run_name", "a", "--no-plots"]  # fmt: skip
-    assert main_pruned.main([*words, "--stage", "1", "--rules", "6"]) == 0
-    assert main_pruned.main([*words, "--pruning_algorithm", "random", "--overwrite"]) == 0
-    assert [load_trained(path)[-1].in_features for path in tmp_path.glob("a/stage*/model.safetensors")] == [64, 64]
+    assert (config["lr"], config["wd"], config["batch_size"]) == (0.004, 0.1, 32)
+    assert load_model(tmp_path / "a" / "stage1" / "model.safetensors")[-1].in_features == 256
 
 
 def test_a_large_rate_causes_a_warning(recwarn):
-    for settings in ({"lr": 0.008}, {"lr": 0.04, "momentum": 0.0}, {"lr": 0.1, "rules": 6}):
+    for settings in ({"lr": 0.008}, {"lr": 0.04, "momentum": 0.0}):
         warn_of_large_rate(Config(model="resnet9_smooth", **settings))
     assert not recwarn
     with pytest.warns(UserWarning, match="tuned for --lr 0.004"):
@@ -126,7 +118,6 @@ def test_a_large_rate_causes_a_warning(recwarn):
 
 def test_the_scored_network_has_its_defaults():
     assert Config.choose_defaults({"model_A": "resnet9_smooth"})["lr"] == 0.004
-    assert not Config.choose_defaults({"model_A": "resnet9_smooth", "rules": 6})
 
 
 @pytest.mark.parametrize("layer", [nn.MaxPool2d(3, dilation=(1, 2)), nn.AdaptiveMaxPool1d(1, return_indices=True)])
@@ -149,7 +140,7 @@ def test_a_model_file_of_format_6_has_global_pooling(tmp_path):
     model, images = load_model("resnet9_pooled", 4, (1, 8, 8), seed=1).eval(), torch.randn(2, 1, 8, 8)
     metadata = {"model": "resnet9_smooth", "num_outputs": 4, "input_shape": [1, 8, 8], "format": 6}
     safetensors.torch.save_file(model.state_dict(), tmp_path / "old.safetensors", {"network": json.dumps(metadata)})
-    assert torch.equal(load_trained(tmp_path / "old.safetensors")(images), model(images))
+    assert torch.equal(load_model(tmp_path / "old.safetensors")(images), model(images))
 
 
 @pytest.mark.parametrize("size", [(8, 8), (9, 14), (28, 28), (17, 70)])
@@ -161,12 +152,12 @@ def test_the_last_layer_reads_a_map_of_one_norm_at_every_size(size):
     torch.testing.assert_close(features.norm(dim=1), torch.full((3,), 32.0), rtol=1e-3, atol=0)
 
 
-def test_reused_layers_and_all_poolings_are_replaced_since_format_7():
+def test_reused_layers_and_all_poolings_are_replaced():
     relu = nn.ReLU()
     now = nn.Sequential(relu, nn.MaxPool1d(2), relu, nn.AdaptiveMaxPool1d(1), nn.Hardsigmoid())
     then, inputs, gelu = copy.deepcopy(now), torch.linspace(-2, 1, 8).view(1, 2, 4), nn.functional.gelu
     smooth_layers(now)
     pooled = gelu(gelu(inputs).view(1, 2, 2, 2).mean(3)).mean(2, keepdim=True)
     torch.testing.assert_close(now(inputs), torch.sigmoid(2 / 3 * pooled))
-    smooth_layers(then, rules=6)
+    smooth_layers(then, is_partial=True)
     assert [*map(type, then)] == [nn.GELU, nn.MaxPool1d, nn.ReLU, nn.AdaptiveMaxPool1d, nn.Hardsigmoid]

@@ -104,8 +104,8 @@ def test_multiplications_of_a_sample():
     ],
 )
 def test_who_trains_at_a_time_is_the_protocols_word(settings, parts, monkeypatch):
-    monkeypatch.setattr("workers.tuning.PART_PRODUCTS", 1)
-    monkeypatch.setattr("workers.tuning.PART_PRODUCTS_A_WEIGHT", 0)
+    monkeypatch.setattr("decentralized.workers.tuning.PART_PRODUCTS", 1)
+    monkeypatch.setattr("decentralized.workers.tuning.PART_PRODUCTS_A_WEIGHT", 0)
     config = Config(**(dict(model="cnn", threads=4, partition="iid", quiet=True) | settings))
     assert build(config).execution.batch_parts == parts
 
@@ -149,15 +149,12 @@ def test_replay_takes_the_recorded_parts(tmp_path, whole):
 
 
 @pytest.mark.slow
-def test_a_record_without_parts_is_replayed_and_resumed_without(tmp_path, whole):
+def test_a_record_without_parts_is_resumed_without(tmp_path, whole):
     run_dir = train(tmp_path, *CHAINED, "--batch_parts", "1")
     assert not same_tensors(run_dir / "model.safetensors", whole / "model.safetensors")
     record = command.load(run_dir / "config.json")
     del record["execution"]["batch_parts"], record["config"]["batch_parts"]
     (run_dir / "config.json").write_text(json.dumps(record))
-    flags = ("--config", str(run_dir / "config.json"), "--results_dir", str(tmp_path), "--run_name", "again")
-    assert main.main([*flags, "--no-plots"]) == 0
-    assert same_tensors(tmp_path / "again" / "stage1" / "model.safetensors", run_dir / "model.safetensors")
     (run_dir / "summary.json").unlink()
     before = (run_dir / "metrics.jsonl").read_text()
     for path in checkpoint.stored(run_dir / "checkpoints"):

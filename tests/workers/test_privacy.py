@@ -424,24 +424,6 @@ def test_each_worker_has_its_own_epsilon():
     assert f"epsilon {found['epsilon']:.3g}" in describe_privacy(found) and "worker 0" in describe_privacy(found)
 
 
-@pytest.mark.slow
-def test_runs_of_older_rules_keep_their_batches_and_count_without_chance():
-    """They go through their shards in passes: commit 4877c18 came to this loss and these models."""
-    pytest.importorskip("opacus")
-    job = digits_job(num_workers=2, max_train=60, batch_size=8, min_shard=5, dp_noise=0.5, epochs=4, rules=2)
-    fleet, seen_kn = job.make_fleet(), torch.zeros(2, len(job.dataset.targets_n))
-    *_, last = load_protocol("gossip").run(fleet, job)
-    assert float(last.train_loss_R.mean()) == pytest.approx(1.5973149538040161, rel=1e-5)
-    assert float(fleet.rows_RD.norm()) == pytest.approx(8.574138321548482, rel=1e-5)
-    for t in range(16):
-        for seen_n, ids in zip(seen_kn, job.batches.ids(torch.full((2,), t)), strict=True):
-            seen_n += ids.bincount(minlength=len(seen_n)) ** 2  # 2 C in a step count like C in 4
-    found = spent(job, steps_made(job, 16))
-    for k, steps in enumerate((8, 6)):
-        assert seen_kn[k].max() <= steps
-        assert found["worker_epsilon"][k] == epsilon(0.5, 1.0, steps, found["worker_delta"][k])
-
-
 def test_clipping_alone_protects_nothing(tmp_path, capsys):
     run_dir = train(tmp_path, "--dp_noise", "0")
     assert summary(run_dir)["privacy"] == {"noise": 0, "clip": 1, "epsilon": None}
@@ -480,7 +462,7 @@ def test_the_command_says_epsilon_and_resumes(tmp_path, capsys, monkeypatch):
     (["--dp_delta", "1"], "--dp_delta"), (["--ledger", "ledger"], "--ledger"),
 ])  # fmt: skip
 def test_what_it_cannot_go_with_is_refused(tmp_path, capsys, monkeypatch, flags, words):
-    monkeypatch.setattr("training.runner.check_packages", lambda config: None)
+    monkeypatch.setattr("decentralized.training.runner.check_packages", lambda config: None)
     small = ["--model", "mlp", "--max_train", "100", "--min_shard", "2", "--quiet", "--results_dir", str(tmp_path)]
     assert words in refused(capsys, main.main([*small, "--dp_noise", "1", *flags]))
     assert not [f for f in tmp_path.rglob("*") if f.is_file() and f.name != ".lock"]
@@ -502,8 +484,6 @@ def test_influence_methods_say_why_not():
 
 
 # ---- valuation ----------------------------------------------------------------------------------------------
-
-SMALL = dict(quiet=True, threads=1, epochs=2, num_workers=3, max_train=150, engine="threads")
 
 
 @pytest.mark.slow

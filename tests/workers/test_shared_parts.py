@@ -1,6 +1,6 @@
 """Frozen parts of a network exist once: rows, checkpoints and messages hold what is trained."""
 
-import dataclasses
+from unittest import mock
 
 import pytest
 import torch
@@ -44,13 +44,13 @@ def test_rows_hold_what_is_trained_and_the_file_is_whole(tmp_path):
 
 
 def test_networks_train_as_with_frozen_parts_in_rows(monkeypatch):
-    """Runs of format 4 have them there."""
-    monkeypatch.setitem(
-        __import__("decentralized.utils.registry", fromlist=["x"]).NETWORKS, "plain", make_plain_network
-    )
-    config, ends = Config(model="plain", num_workers=3, max_train=200, epochs=2), []
-    for rules in (4, 5):
-        job = build(dataclasses.replace(config, rules=rules))
+    """Rows hold them if workers start differently, or in a pipeline."""
+    monkeypatch.setitem(NETWORKS, "plain", make_plain_network)
+    config = Config(model="plain", num_workers=3, max_train=200, epochs=2)
+    with mock.patch("decentralized.training.setup.build.share_frozen_parts"):
+        unshared = build(config)
+    ends = []
+    for job in (unshared, build(config)):
         fleet = job.make_fleet()
         assert list(load_protocol("gossip").run(fleet, job))
         ends.append(fleet.layout.state_dict(fleet.rows_RD[1]))

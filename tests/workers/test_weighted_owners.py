@@ -1,6 +1,5 @@
 """Where workers are owners, samples count alike: the default, and the steps that carry it out."""
 
-import json
 
 import numpy as np
 import pandas as pd
@@ -22,7 +21,7 @@ TABLE = "--dataset_name table --owner_column site"
 @pytest.mark.parametrize(("flags", "weights"), [
     (TABLE, "samples"), (f"{TABLE} --protocol diloco", "samples"), ("--dataset_name text --owner_column a", "samples"),
     ("--dataset_name imagefolder --partition natural", "samples"), (f"{TABLE} --worker_weights equal", "equal"),
-    (f"{TABLE} --dp_noise 1", "equal"), (f"{TABLE} --protocol fedavg", "equal"), (f"{TABLE} --rules 7", "equal"),
+    (f"{TABLE} --dp_noise 1", "equal"), (f"{TABLE} --protocol fedavg", "equal"),
     (f"{TABLE} --protocol local", "equal"), (f"{TABLE} --aggregation median", "equal"), ("--dataset_name air", "equal"),
     (f"{TABLE} --partition iid --model mlp", "equal"), ("--dataset_name table --model mlp", "equal"),
     ("--dataset_name table", "samples"),
@@ -46,11 +45,6 @@ def move(engine, **settings):
 def test_steps_are_in_proportion_to_shards(optimizer, eps, engine):
     equal, weighted = (move(engine, optimizer=optimizer, eps=eps, wd=0, worker_weights=w) for w in ("equal", "samples"))
     torch.testing.assert_close(weighted, equal * torch.tensor([[0.25], [1.75]]), rtol=1e-3, atol=1e-14)
-
-
-def test_older_runs_keep_the_steps_of_adam():
-    equal, weighted = (move("loop", optimizer="adamw", rules=7, worker_weights=w) for w in ("equal", "samples"))
-    assert (weighted.norm(dim=1) / equal.norm(dim=1)).tolist() == pytest.approx([1, 1], rel=0.01)
 
 
 def write_clinics(folder):
@@ -77,14 +71,6 @@ def test_small_clinics_do_not_outweigh_a_hospital(optimizer, tmp_path, capsys):
     assert main.main([*flags, "--run_name", "equal", "--worker_weights", "equal"]) == 0
     weighted, equal = (read_summary(tmp_path / name / "stage1")["test_accuracy"] for name in ("samples", "equal"))
     assert weighted > max(0.87, equal + 0.015)
-
-
-@pytest.mark.slow
-def test_an_older_run_is_found_by_its_command(tmp_path):
-    flags = [*write_clinics(tmp_path), "--epochs=1", "--no-plots", "--quiet", f"--results_dir={tmp_path / 'results'}"]
-    assert main.main([*flags, "--rules", "7"]) == 0 and main.main([*flags, "--resume"]) == 0
-    [run] = (path for path in (tmp_path / "results").iterdir() if path.is_dir())
-    assert json.loads((run / "stage1" / "config.json").read_text())["config"]["worker_weights"] == "equal"
 
 
 @pytest.mark.slow

@@ -308,7 +308,7 @@ def test_what_an_isolated_worker_holds_reaches_nobody(mode, on_device):
     expected_ND = torch.as_tensor(matrix.toarray(), dtype=torch.float32) @ x_ND
     x_ND[2] = torch.nan
     y_ND, honest = torch.empty_like(x_ND), [k for k in range(8) if k != 2]
-    with mock.patch("utils.process.devices.is_accelerator", return_value=on_device):
+    with mock.patch("decentralized.utils.process.devices.is_accelerator", return_value=on_device):
         mix_rows(engine, matrix, x_ND, y_ND)
     torch.testing.assert_close(y_ND[honest], expected_ND[honest])
     assert y_ND[2].isnan().all()
@@ -322,7 +322,7 @@ def test_a_replica_that_diverged_reaches_no_other(on_device):
     expected_RD = torch.as_tensor(blocks.toarray(), dtype=torch.float32) @ x_RD
     x_RD[8] = torch.inf
     y_RD = torch.empty_like(x_RD)
-    with mock.patch("utils.process.devices.is_accelerator", return_value=on_device):
+    with mock.patch("decentralized.utils.process.devices.is_accelerator", return_value=on_device):
         mix_replicas(engine, matrix, blocks, x_RD, y_RD)
     others = [*range(8), *range(16, 24)]
     torch.testing.assert_close(y_RD[others], expected_RD[others])

@@ -58,7 +58,6 @@ def test_a_doubtful_mark_is_said_and_the_user_decides(tmp_path):
     assert read_rows(tmp_path, "features", label=four)[0].task.names == ("0", "1", "2")
     assert len(read_rows(tmp_path, "features", options={"missing_values": ("",)}, label=four)[0].task.names) == 4
     assert len(read_rows(tmp_path, "features", options={"missing_values": ("-1",)}, label=three)[0].task.names) == 2
-    assert len(read_rows(tmp_path, "features", options={"rules": 12}, label=four)[0].task.names) == 4
 
 
 @KINDS

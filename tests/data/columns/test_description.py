@@ -172,10 +172,9 @@ def test_a_run_writes_the_file_and_takes_it_back(tmp_path, capsys):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("rules", ["7", "8"])
-def test_predict_returns_the_cells_as_they_were(tmp_path, capsys, rules):
+def test_predict_returns_the_cells_as_they_were(tmp_path, capsys):
     rows = save(tmp_path / "t.csv", make_people(outcome=["=1+1", "+ve", "other"], dose=["1,5", "-2,5"]), ";")
-    words = ["--dataset_path", str(rows), "--results_dir", str(tmp_path), "--run_name", "a", "--rules", rules]
+    words = ["--dataset_path", str(rows), "--results_dir", str(tmp_path), "--run_name", "a"]
     assert main.main([*words, *QUICK, "--quiet"]) == 0
     new = {"case": "1001.10", "phone": "+4930123456", "dose": "-2,50", "age": "050", "@note": "=SUM(A1)"}
     capsys.readouterr()

@@ -28,7 +28,7 @@ def test_a_code_is_missing_in_training_and_in_new_rows(tmp_path):
     assert np.isnan(read_new(tmp_path, data, pd.DataFrame({"age": [30], "sugar": [9999]}))[0].sugar[0])
     features = encode_given(torch.tensor([9999.0, 9999.0]), data.reading | {"given": ["age", "sugar"]})
     assert features.nan_to_num(-1).tolist() == [9999, -1, 1]
-    for options in ({"find_missing": False}, {"missing_values": ("",)}, {"rules": 9}):
+    for options in ({"find_missing": False}, {"missing_values": ("",)}):
         assert get_features(read(tmp_path, people, ";", **options)).sugar.max() == 9999
 
 
@@ -38,8 +38,7 @@ def test_a_column_that_is_constant_at_each_simulated_owner_is_left_out(tmp_path)
     data = read(tmp_path, people, owner_column="site")
     assert get_kinds(data)["beds"] == "left out" and has_note(data, "constant at each owner", "beds")
     assert get_kinds(data)["smokes"] == "category"
-    for options in ({"category_columns": ("beds",)}, {"rules": 9}):
-        assert get_kinds(read(tmp_path, people, owner_column="site", **options))["beds"] != "left out"
+    assert get_kinds(read(tmp_path, people, owner_column="site", category_columns=("beds",)))["beds"] != "left out"
 
 
 def test_the_tables_of_an_earlier_run_are_left_out(tmp_path):

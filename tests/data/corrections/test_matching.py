@@ -154,6 +154,6 @@ def test_several_values_and_doubtful_numbers(correct):
 
 def test_samples_that_have_entered_or_left_the_test_set_cause_a_warning(correct):
     text = "part,source,label,suggested\ntest,a/café.png,cat,dog\nval,007,dog,cat\ntrain,t/1.png,dog,cat\n"
-    with pytest.warns(UserWarning, match="2 of 3 samples have entered or left the test set .* add --rules"):
+    with pytest.warns(UserWarning, match="2 of 3 samples have entered or left the test set .* check a new run"):
         corrected = correct(make_classes(), text)
     assert list_labels(corrected) == [1, 1, 0, 0, 0, 0]

@@ -64,7 +64,6 @@ def test_a_flag_wins_and_then_the_name_label(kind):
     data = read(kind, **columns)
     assert list(data.task.names) == PETS and "in the column 'Label', not in 'category'" in said(data)
     assert read(kind, "--label_column", "category", **columns).task.names == ("new", "old")
-    assert kind == "pixels" or read(kind, "--rules", "13", **columns).task.names == ("new", "old")
 
 
 def test_a_coordinate_and_a_column_with_another_role_are_no_labels():
@@ -131,7 +130,6 @@ def test_a_frame_for_a_module_chooses_its_label_alike(capsys):
     frame = make_features().assign(x=1.5, y=[0, 1] * 30, species=[0, 1, 2] * 20)
     assert len(train(frame, model=nn.Linear(5, 3)).classes) == 3
     assert "'species', not in 'y'" in "".join(capsys.readouterr())
-    assert len(train(frame, model=nn.Linear(5, 2), rules=13).classes) == 2
 
 
 @pytest.mark.parametrize("form", ["name", "series", "array"])
@@ -151,14 +149,6 @@ def test_a_frame_of_images_takes_a_checked_column(has_paths, recwarn):
     run = train(frame, model="mlp", checked_labels="expert")
     assert not any("ignore_columns" in str(warning.message) for warning in recwarn)
     assert dl.open(run.folder, data=frame).config["dataset_name"].startswith(("imagefolder", "data"))
-
-
-@pytest.mark.filterwarnings("ignore:the model always gives the same prediction")
-def test_a_stored_run_on_a_frame_of_images_keeps_its_label():
-    images = [Image.new("RGB", (8, 8), (k, 0, 0)) for k in range(COUNT)]
-    frame = pd.DataFrame({"image": images, "class": ["new", "old"] * 30, "target": LABELS})
-    run = train(frame, model="mlp", rules=13)
-    assert list(dl.open(run.folder, data=frame).classes) == PETS
 
 
 def test_cleaned_data_keep_spellings_earlier_columns_and_edits():

@@ -15,13 +15,13 @@ BOTH = pd.concat([TRAIN.assign(split="train"), TEST.assign(split="test")], ignor
 WITH_PATHS = pd.DataFrame({"file": "C:\\data\\" + BOTH.split + "\\" + BOTH.id.map(str) + ".wav", "label": BOTH.label})
 
 
-def read_labels(root, tables, folder="{}", rules=10):
+def read_labels(root, tables, folder="{}"):
     for row in BOTH.itertuples():
         (root / folder.format(row.split)).mkdir(parents=True, exist_ok=True)
         (root / folder.format(row.split) / f"{row.id}.wav").touch()
     for name, table in tables.items():
         table.to_csv(root / name)  # with row numbers, which fit the files too
-    samples = labelled_files(root, AUDIO, rules).samples
+    samples = labelled_files(root, AUDIO).samples
     return {(int(os.path.basename(one.file)[0]), one.label, one.part) for one in samples}
 
 
@@ -44,8 +44,3 @@ def test_unlabelled_test_files_borrow_no_labels(tmp_path):
 def test_a_row_that_fits_two_files_is_refused(tmp_path):
     with pytest.raises(UsageError, match="'0' fits several files"):
         read_labels(tmp_path, {"labels.csv": TRAIN})
-
-
-def test_format_9_ignores_such_tables(tmp_path):
-    with pytest.raises(UsageError, match="no labels found"):
-        read_labels(tmp_path, {"labels.csv": BOTH}, rules=9)

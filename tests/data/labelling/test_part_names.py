@@ -53,7 +53,6 @@ def test_folders_with_longer_names_are_parts(tmp_path, pattern):
     folder = save_pictures(tmp_path / "data", [pattern.format(part=LONGER[p], label=c, k=k) for k, (p, c) in rows])
     data = read(folder)
     assert count_parts(data) == (36, 12, 12) and list(data.task.names) == PETS
-    assert sorted(read(folder, rules=12).task.names) == sorted(LONGER.values())
 
 
 @pytest.mark.parametrize("classes", [["bullet_train", "test_tube", "cat"], ["bullet_train", "test_tube"]])

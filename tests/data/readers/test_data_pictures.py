@@ -10,13 +10,11 @@ import pytest
 import torch
 from PIL import Image
 
-from decentralized import main, main_pruned
+from decentralized import main_pruned
 from decentralized.data.core.file_search import files_under
 from decentralized.data.dataset_loader import load_dataset
 from decentralized.data.readers import image_files as pictures
-from decentralized.training.prediction.trained_model import open_model
 from decentralized.utils.errors import UsageError
-from tests.command import summary, train
 from tests.data.picture_files import picture_folder
 
 pytestmark = pytest.mark.numpy1  # also runs with NumPy 1
@@ -49,7 +47,7 @@ def test_imagefolder_order_is_class_then_file_name(tmp_path, load):
 @pytest.mark.fast_cases(1)
 @pytest.mark.parametrize("size", [6, 100])  # small files are decoded in one thread, large ones in several
 def test_many_files_keep_their_order(tmp_path, load, monkeypatch, size):
-    monkeypatch.setattr("data.readers.image_files.cores", lambda: 3)
+    monkeypatch.setattr("decentralized.data.readers.image_files.cores", lambda: 3)
     root = picture_folder(tmp_path / "pictures", sizes=((size, size),), suffix=".bmp", per_class=150, classes=("one",))
     data = load("imagefolder", root)
     names = sorted(f"{i}.bmp" for i in range(150))
@@ -101,7 +99,6 @@ def test_images_become_squares(tmp_path, load):
     stripes = np.repeat(np.array([0, 200, 90], np.uint8), 8)[None].repeat(8, 0)  # left, centre, right
     for file in root.rglob("*.png"):
         Image.fromarray(stripes).save(file)
-    assert load("imagefolder", root, image_size=4, rules=2).inputs_n[..., 1:3].unique().tolist() == [200]
     cropped = load("imagefolder", root, image_size=4, image_fit="crop")
     assert cropped.inputs_n[..., 1:3].unique().tolist() == [200]
     assert any("removes 67 % of the pixels (12 of 12 images" in note for note in cropped.notes)
@@ -254,7 +251,7 @@ def test_a_file_that_is_no_picture_is_told_in_words(tmp_path):
     file = tmp_path / "photo.png"
     file.write_bytes(b"no image at all")
     with pytest.raises(UsageError) as caught:
-        pictures.decode_as([str(file)], pictures.Reading(None), False).whole()
+        pictures.decode_as([str(file)], pictures.Reading(None)).whole()
     assert str(file) in one_line(caught) and "PNG" in one_line(caught) and "object at" not in one_line(caught)
 
 
@@ -342,32 +339,6 @@ def test_a_rare_picture_with_colour_becomes_grey_and_is_named(greys, load):
     )
 
 
-def test_older_runs_read_what_they_were_trained_on(greys, load):
-    """In colour where one file could hold it; and no cache mixes the two."""
-    root, odd = greys
-    Image.new("RGBA", (6, 6), (200, 200, 200, 255)).save(odd)
-    for rules, channels in ((3, 1), (2, 3), (3, 1), (1, 3)):
-        data = load("imagefolder", root, rules=rules)
-        assert data.channels == channels
-        assert data.inputs_n[7:9, :, 0, 0].tolist() == [[7] * channels, [200] * channels]
-
-
-@pytest.mark.slow
-def test_a_run_goes_on_with_the_pictures_that_it_was_begun_with(greys, tmp_path, monkeypatch):
-    monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path / "cache"))
-    root, odd = greys
-    Image.new("RGBA", (6, 6), (200, 200, 200, 255)).save(odd)
-    flags = ["--dataset_name", "imagefolder", "--dataset_path", root, "--image_size", 8]
-    flags += ["--num_workers", 2, "--min_shard", 1]
-    old, new = train(tmp_path, *flags, "--rules", 2, name="old"), train(tmp_path, *flags, name="new")
-    assert [open_model(run / "model.safetensors").input_shape[0] for run in (old, new)] == [3, 1]
-    (old / "summary.json").unlink()
-    train(tmp_path, *flags, "--resume", name="old")
-    replay = ["--config", old / "config.json", "--results_dir", tmp_path, "--run_name", "replay", "--no-plots"]
-    assert main.main([str(word) for word in replay]) == 0
-    assert summary(tmp_path / "replay" / "stage1") == summary(old)
-
-
 @pytest.mark.parametrize("suffix", [".png", ".gif", ".tif", ".bmp"])
 def test_a_grey_palette_is_grey(tmp_path, load, suffix):
     root = picture_folder(tmp_path / "pictures", sizes=((4, 4),))
@@ -441,7 +412,7 @@ def test_tiny_and_narrow_pictures(tmp_path, load, size):
 
 def test_more_than_fits_into_memory(tmp_path, load, monkeypatch):
     root = picture_folder(tmp_path / "pictures")
-    monkeypatch.setattr("data.readers.image_files.memory", lambda: 1_600)
+    monkeypatch.setattr("decentralized.data.readers.image_files.memory", lambda: 1_600)
     with pytest.raises(UsageError, match="1,797 images of 4096x4096 pixels do not fit"):
         load_dataset("digits", image_size=4096)
     assert load("imagefolder", root).inputs_n.shape[2:] == (6, 6)

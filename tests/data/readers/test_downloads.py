@@ -163,11 +163,6 @@ def test_the_folder_of_another_split_is_left_out(tmp_path, pattern, other, is_le
     assert (f"left out: {pattern.format(other)}" in said(data)) == is_left_out
 
 
-def test_older_runs_keep_training_on_the_folder_extra(tmp_path):
-    folder = save_hub_copy(tmp_path / "hub", 10, "{}/0000.parquet", ("train", "test", "extra"))
-    assert count_parts(read(folder, "svhn", rules=13)) == (20, 0, 10)
-
-
 def test_missing_certificates_are_not_blamed_on_the_network(monkeypatch, tmp_path):
     def urlopen(*_, **__):
         raise URLError(ssl.SSLCertVerificationError(1, "[SSL: CERTIFICATE_VERIFY_FAILED] certificate verify failed"))

@@ -240,8 +240,6 @@ def test_a_text_about_the_tables_is_left_out_and_named(tmp_path):
     (tmp_path / "README.txt").write_text("measured by Anna\nin the garden\n")
     data = load_dataset("timeseries", tmp_path, cache_dir=tmp_path / "cache")
     assert data.owners.names == ("a", "b") and data.skipped == ("README.txt (a description of the tables)",)
-    with pytest.raises(UsageError, match="README.txt"):
-        load_dataset("timeseries", tmp_path, cache_dir=tmp_path / "cache", rules=3)
 
 
 def test_a_folder_without_files_says_what_is_expected(tmp_path):
@@ -325,19 +323,17 @@ def test_damaged_air_is_one_line(tmp_path):
 
 
 def test_series_have_defaults_of_their_own():
-    """On the command line, where nothing else is said: not in Python, and not by older rules."""
+    """On the command line, where nothing else is said: not in Python."""
     def chosen(*words: str) -> tuple:
         config = parse(Config, ["--dataset_name", "air", *words], "", varied=True)
         return config.model, config.partition, config.mode, config.batch_size, config.epochs, config.lr
 
     assert chosen() == ("lstm_ar", "natural", "exponential", 8, 6, 0.2)
     assert chosen("--lr", "0.1", "--num_workers", "4") == ("lstm_ar", None, "exponential", 8, 6, 0.1)
-    assert chosen("--rules", "2") == ("cnn", None, "ring", 32, 40, 0.05)
     assert Config(dataset_name="air").batch_size == parse(Config, [], "").batch_size == 32
 
 
-def test_tables_that_older_versions_refused_are_read(tmp_path, monkeypatch):
-    """Their defaults are looked up by the folder of the run, which may take its name from the data."""
+def test_monthly_series_train(tmp_path, monkeypatch):
     monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path / "cache"))
     months = [f"{year}-{month:02d}-01,{100 + month}" for year in range(2000, 2012) for month in range(1, 13)]
     (tmp_path / "months").mkdir()

@@ -264,7 +264,7 @@ def test_a_value_far_from_all_others_is_missing(tmp_path, value):
      ("1e39", ".", np.inf)],
 )  # fmt: skip
 def test_numbers(cell, mark, value):
-    np.testing.assert_array_equal(numbers(pd.Series([cell], dtype=object), mark)[0], [value])
+    np.testing.assert_array_equal(numbers(pd.Series([cell], dtype=object), mark), [value])
 
 
 @pytest.mark.parametrize(
@@ -310,19 +310,14 @@ def workbook(file, **sheets):
 
 @pytest.mark.slow
 def test_the_fullest_sheet_is_read_and_named(tmp_path):
-    """Runs of older formats read the one with the largest rectangle."""
     rows = [["day", "pm10"], *([k, 20 + k] for k in range(40))]
     file = workbook(tmp_path / "a.xlsx", Measured=rows, About=[["Kiel"]])
     table = read_table(file)
     assert table.cells.shape == (41, 2) and table.cells.iloc[5].tolist() == ["4", "24"]
     assert table.notes == ("only the sheet 'Measured' is read, not 'About'",)
-    older = read_table(file, rules=3)
-    assert older.cells.to_numpy().tolist() == [["Kiel", ""], ["", "checked"]]
     found = timeseries(tmp_path, ReadOptions(history=3, horizon=1))
     assert found.inputs_n[0, :, 0].tolist() == [20, 21, 22]
     assert "tables: only the sheet 'Measured' is read, not 'About'" in found.notes
-    with pytest.raises(UsageError, match="not a time"):
-        timeseries(tmp_path, ReadOptions(history=3, horizon=1, rules=3))
 
 
 @pytest.mark.slow

@@ -22,7 +22,7 @@ from decentralized.data.readers.text_files import read_texts
 from decentralized.data.readers.tokens import Tokenizer, rules_of
 from decentralized.data.tasks.language import NOTHING, Language
 from decentralized.networks import load_model
-from decentralized.networks.weight_files import start_from
+from decentralized.networks.weight_files import copy_weights
 from decentralized.training import predict
 from decentralized.training.measuring.observers import Observer
 from decentralized.training.prediction.trained_model import open_model
@@ -214,7 +214,6 @@ def test_texts_in_lists_objects_and_bytes_are_unpacked(tmp_path, cell):
     lines = [json.dumps({"text": cell, "label": i % 2}) for i in range(4)]
     (tmp_path / "all.jsonl").write_text("\n".join(lines))
     assert {sample.text for sample in read_texts(tmp_path, ReadOptions()).samples} == {"one two"}
-    assert "'text' contains bytes, lists or objects" in read_texts(tmp_path, ReadOptions(rules=12)).notes[0]
 
 
 def test_splits_that_are_no_parts_are_said(tmp_path):
@@ -292,7 +291,7 @@ def spelled(arrays, targets) -> bytes:
 
 
 def test_a_tokenizer_learns_from_training_texts_only(tmp_path):
-    """Whether tests are the end of a text, or parts with a name; runs of older formats learned from more."""
+    """Whether tests are the end of a text, or parts with a name."""
     pytest.importorskip("tokenizers")
     asked = {"tokenizer": "bpe", "vocabulary": 400, "context": 64}
     halves(tmp_path / "book")
@@ -307,8 +306,6 @@ def test_a_tokenizer_learns_from_training_texts_only(tmp_path):
 
     for folder, language in (("book", True), ("parts", False), ("parts", True)):
         assert vocabulary(folder, language=language) & {"learns", "valley", "zyxwvu"} == {"learns"}
-    assert "zyxwvu" in vocabulary("book", language=True, rules=3)
-    assert "valley" in vocabulary("parts", rules=3)
 
 
 def test_bits_a_byte_count_the_bytes_of_the_text_that_is_measured(tmp_path):
@@ -336,17 +333,6 @@ def test_bits_a_byte_count_the_bytes_of_the_text_that_is_measured(tmp_path):
             assert arrays.task.score(kept_mK, None) == pytest.approx(wanted, rel=1e-3)
 
 
-def test_bytes_are_divided_as_they_were(tmp_path):
-    """Runs on bytes are the same by the rules of all formats."""
-    halves(tmp_path / "data")
-    (tmp_path / "data" / "two.txt").write_text(GREEK * 90, encoding="utf-8")
-    now, then = (text(tmp_path / "data", ReadOptions(language=True, context=50, rules=rules)) for rules in (4, 3))
-    for name in ("inputs_n", "targets_n", "test_inputs_m", "test_targets_m"):
-        assert torch.equal(getattr(now, name), getattr(then, name))
-    assert (now.sources, now.notes, now.owners.names) == (then.sources, then.notes, then.owners.names)
-    assert "token_bytes" not in then.task.record()
-
-
 # ---- networks and losses -----------------------------------------------------------------------------------------
 
 
@@ -371,10 +357,9 @@ def test_the_smooth_gpt_starts_with_uniform_predictions():
     assert model.tokens.weight.std().item() == pytest.approx(0.3, rel=0.05)
 
 
-def test_weights_that_tied_layers_drop_are_named(tmp_path):
-    torch.save(network("gpt_smooth", 257).state_dict(), tmp_path / "untied.pt")
+def test_weights_that_tied_layers_drop_are_named():
     with pytest.warns(UserWarning, match="tokens.weight is dropped"):
-        start_from(network("gpt", 257), tmp_path / "untied.pt")
+        copy_weights(network("gpt", 257), network("gpt_smooth", 257).state_dict(), "untied.pt")
 
 
 def test_a_scored_language_model_has_its_defaults():
@@ -533,7 +518,6 @@ def test_own_networks_get_tokens(tmp_path, monkeypatch):
 
 
 def test_own_language_models_have_the_defaults_of_gpt(tmp_path):
-    """Runs of older formats have those of a classifier."""
     code = "def build(outputs, shape, vocabulary): ...\n"
     (tmp_path / "mine.py").write_text(f'{code}build.takes, build.learns = "texts", "language"\n')
     (tmp_path / "other.py").write_text(f'{code}build.takes = "texts"\n')
@@ -544,8 +528,7 @@ def test_own_language_models_have_the_defaults_of_gpt(tmp_path):
     mine = f"{tmp_path / 'mine.py'}:build"
     assert partition("gpt") == partition(mine) == "natural"
     assert partition(f"{tmp_path / 'other.py'}:build") is partition("transformer") is None
-    assert partition(mine, "--num_workers", "3") is partition(mine, "--rules", "3") is None
-    assert partition("gpt", "--rules", "3") == "natural"
+    assert partition(mine, "--num_workers", "3") is None
 
 
 def test_a_program_brings_its_own_tokens(monkeypatch):

@@ -65,14 +65,6 @@ def test_a_survey_is_read_without_its_second_row(tmp_path, header, features):
     assert torch.equal(inputs[0], data.inputs_n[0])
 
 
-def test_older_runs_and_their_models_keep_the_second_row(tmp_path):
-    file = write_rows(tmp_path / "survey.csv", COOKS + make_answers(COOKS))
-    data = table(file, ReadOptions(label_column="Gender", rules=8))
-    assert len(data.sources) + len(data.test_sources) == 41
-    assert "column 4" in [column["name"] for column in data.reading["columns"]]
-    assert len(encode_table(file, data.reading)[1]) == 41
-
-
 @pytest.mark.slow
 def test_predict_answers_each_respondent(tmp_path, capsys):
     file = write_rows(tmp_path / "survey.csv", MANY_OPTIONS + make_answers(MANY_OPTIONS, 80))
@@ -154,10 +146,10 @@ TRIAL = [[["Response", "No response"][k % 2], ["a", "b"][k % 3 == 0], 30 + k] fo
 ], ids=["response", "no name", "rare", "refused", "units", "groups", "author", "apart", "no header"])  # fmt: skip
 @pytest.mark.parametrize("is_new", [False, True])
 @pytest.mark.fast_cases(3)
-def test_tables_that_only_look_so_are_read_as_before(tmp_path, rows, is_new):
-    now, before = (name_rows(tmp_path, rows, is_new=is_new, rules=rules) for rules in (9, 8))
-    assert now.cells.equals(before.cells)
-    assert now.notes == before.notes
+def test_tables_that_only_look_so_keep_one_row_of_names(tmp_path, rows, is_new):
+    table, unjoined = (name_rows(tmp_path, rows, is_new=is_new, may_join=may_join) for may_join in (True, False))
+    assert table.cells.equals(unjoined.cells)
+    assert table.notes == unjoined.notes
 
 
 def test_a_question_that_is_asked_twice_is_refused(tmp_path):

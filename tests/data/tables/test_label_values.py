@@ -37,7 +37,6 @@ def test_none_is_a_class_and_na_is_said(tmp_path):
     assert [found[stem][0] for stem in sorted(found)] == labels[:9]
     assert any("the label ?, NA means" in note for note in data.notes)
     assert data.skipped == ("3 images without a label (p09.png, p10.png, ...)",)
-    assert "NA" in read_images(tmp_path, "file,label", rows, rules=7)[0].task.names
 
 
 def test_folds_compare_as_values(tmp_path):
@@ -113,7 +112,6 @@ def test_the_kind_of_labels_can_be_chosen(tmp_path):
     assert read(["-1", "0", "1"], label_kind="value").targets_n[:, 0].unique().tolist() == [-1, 0, 1]
     assert read(["1", "2", "3"]).task.names == ("1", "2", "3")
     assert read(["0.5", "1.50"], label_kind="classes").task.names == ("0.5", "1.5")
-    assert read(["0.5", "1.50"], rules=7).task.names == ("0.5", "1.50")
     with pytest.raises(UsageError, match="--label_kind value needs numbers.*such as 'good'"):
         read(["good", "bad"], label_kind="value")
 

@@ -9,6 +9,8 @@ import torch
 
 from decentralized.data.readers.feature_table import encode_table
 from decentralized.data.readers.text_files import rows_of_text
+from decentralized.data.tables.cell_style import CellStyle
+from decentralized.data.tables.table_files import read_table
 from decentralized.utils.errors import UsageError
 from tests.data.exports import COUNT, LABELS, PETS, TEXTS, make_features, order_labels, read, said, save, save_records
 
@@ -137,7 +139,8 @@ def test_the_full_export_of_label_studio_is_read(tmp_path):
     assert read(save_records(file, tasks)).inputs_n.shape[2] == 3
 
 
-def test_format_12_reads_cells_as_printed(tmp_path):
-    file = save(tmp_path / "rows.parquet", make_features().assign(vector=list(VECTORS), label=[["a"], []] * 30))
-    data = read(file, rules=12, label_column="label")
-    assert data.task.names == ("['a']", "[]") and data.inputs_n.shape[2] == 3
+def test_a_stored_model_may_ask_for_cells_as_printed(tmp_path):
+    file = save(tmp_path / "rows.parquet", make_features().assign(tags=[["a"], []] * 30))
+    cells = read_table(file, style=CellStyle(prints_nested=True)).cells
+    assert cells.iloc[1:3, -1].tolist() == ["['a']", "[]"]
+    assert set(map(type, cells.iloc[1:, -1])) == {str}

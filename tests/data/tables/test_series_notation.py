@@ -9,6 +9,7 @@ from decentralized.data.readers.time_series.series_files import read_series
 from decentralized.data.readers.time_series.site_positions import read_places
 from decentralized.data.readers.time_series.windows import series_files
 from decentralized.data.tables.table_files import read_table
+from decentralized.networks.model_upgrade import upgrade_reading
 from decentralized.training.prediction.forecast import choose_options
 from decentralized.utils.errors import UsageError
 
@@ -70,8 +71,10 @@ def test_a_model_keeps_the_notation_of_each_column(tmp_path):
 
 def test_an_older_model_reads_as_it_did(tmp_path):
     file = write(tmp_path, "date;price;rate", ["20,5", "3,25"], ["2.345", "1.500"])
-    reading = read(file, rules=7).read
-    assert "notation" not in reading and list_first(read_new_series(file, reading))[1] == [2345, 1500]
+    stored = {key: value for key, value in read(file).read.items() if key not in ("notation", "missing_by_column")}
+    reading = upgrade_reading({"kind": "series", **stored})
+    with pytest.warns(UserWarning, match="2.345 is read as thousands"):
+        assert list_first(read_new_series(file, reading))[1] == [2345, 1500]
 
 
 @pytest.mark.slow

@@ -86,11 +86,6 @@ def test_quotation_marks(tmp_path, what):
     assert list_cells(read(tmp_path, QUOTED[what])) == [["size", "name"], ["1", 'a 5" disk, "new"'], ["2", "C:\\"]]
 
 
-def test_older_runs_keep_their_cells(tmp_path):
-    assert list_cells(read(tmp_path, 'a,b\n1,"x \\"y\\""\n', rules=7))[1] == ["1", 'x \\y\\""']
-    assert read(tmp_path, "city\nNew York\nSan Jose\n", rules=7).cells.shape == (3, 2)
-
-
 @pytest.mark.parametrize("cells", [
     ["city", "New York", "San Jose", "Rome"], ["full name", "Ann Lee", "Bo Wu"], ["weight", "5 kg", "6 kg", "7 kg"],
     ["text", "film 1 is fine", "film 2 is poor"], ['"text"', '"fine, really"', '"poor, sadly"'],

@@ -9,9 +9,10 @@ import pytest
 from decentralized.data.core.arrays import ReadOptions
 from decentralized.data.readers.feature_table import encode_table, table
 from decentralized.data.readers.text_files import read_texts
+from decentralized.data.tables.cell_style import CellStyle
 from decentralized.data.tables.headers import name_table
 from decentralized.data.tables.table_files import read_table
-from tests.data.columns.made_up import get_features, get_kinds, has_note, make_people
+from tests.data.columns.made_up import get_features, has_note, make_people
 
 pyarrow = pytest.importorskip("pyarrow")
 parquet = pytest.importorskip("pyarrow.parquet")
@@ -35,7 +36,6 @@ def test_partitions_of_parquet_are_columns(tmp_path):
     new, inputs, _ = encode_table(file, data.reading)
     assert list(new.cells) == ["age", "outcome", "site"]
     assert inputs[:, 0, 1:].tolist() == [[1, 0]] * 5
-    assert "site" not in get_kinds(table(tmp_path / "data", ReadOptions(rules=8)))
 
 
 def test_folders_of_csv_files_give_labels_and_gaps(tmp_path):
@@ -67,7 +67,7 @@ def test_durations_of_a_sheet_are_seconds(tmp_path):
     found = name_table(read_table(tmp_path / "stays.xlsx"))
     assert found.cells.to_dict("list") == {"stay": ["93600", "90.5", "7200"], "arrival": ["08:30:00"] * 3}
     assert found.types["stay"] == "number"
-    assert read_cells(tmp_path / "stays.xlsx", rules=8)["stay"][0] == "1 day, 2:00:00"
+    assert read_cells(tmp_path / "stays.xlsx", style=CellStyle(is_inexact=True))["stay"][0] == "1 day, 2:00:00"
 
 
 @pytest.mark.slow
@@ -77,10 +77,9 @@ def test_a_model_reads_durations_as_its_training_did(tmp_path):
     for k in range(20):
         book.active.append([datetime.timedelta(hours=k), "ab"[k % 2]])
     book.save(tmp_path / "stays.xlsx")
-    for rules, hour in ((8, 1), (9, 3600)):
-        data = table(tmp_path / "stays.xlsx", ReadOptions(rules=rules))
-        inputs = encode_table(tmp_path / "stays.xlsx", data.reading)[1]
-        assert inputs[:, 0, 0].tolist() == [hour * k for k in range(20)]
+    data = table(tmp_path / "stays.xlsx", ReadOptions())
+    inputs = encode_table(tmp_path / "stays.xlsx", data.reading)[1]
+    assert inputs[:, 0, 0].tolist() == [3600 * k for k in range(20)]
 
 
 @pytest.mark.parametrize(("first", "kind"), [(2**60, "int64"), (2**63 + 1, "uint64")])
@@ -89,7 +88,7 @@ def test_long_ids_beside_an_empty_cell_stay_apart(tmp_path, first, kind):
     columns = {"who": pyarrow.array([*ids, None], kind), "x": np.arange(40) / 7, "label": ["a", "b"] * 20}
     parquet.write_table(pyarrow.table(columns), tmp_path / "visits.parquet")
     assert read_cells(tmp_path / "visits.parquet")["who"].tolist() == [*map(str, ids), ""]
-    assert read_cells(tmp_path / "visits.parquet", rules=8)["who"].nunique() == 2
+    assert read_cells(tmp_path / "visits.parquet", style=CellStyle(is_inexact=True))["who"].nunique() == 2
     data = table(tmp_path / "visits.parquet", ReadOptions(group_column="who"))
     assert data.group_n.bincount().max() == 2
 
@@ -114,7 +113,7 @@ def test_short_years_of_arff_are_not_far_ahead(tmp_path, pattern, cells, dates):
     found = name_table(read_table(tmp_path / "a.arff"))
     assert found.cells["born"].tolist() == dates
     assert bool(found.notes) == ("yyyy" not in pattern)
-    assert read_cells(tmp_path / "a.arff", rules=8)["born"][0].startswith("20")
+    assert read_cells(tmp_path / "a.arff", style=CellStyle(is_inexact=True))["born"][0].startswith("20")
 
 
 def test_weights_of_arff_rows_are_left_out_and_named(tmp_path):

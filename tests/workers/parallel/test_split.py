@@ -13,6 +13,7 @@ from torch import nn
 from decentralized import main
 from decentralized.networks import load_model
 from decentralized.networks.blocks import blocks_of
+from decentralized.training.measuring import round_losses
 from decentralized.utils.args import Config
 from decentralized.utils.errors import UsageError
 from decentralized.visualization.plot_command import plot_run
@@ -207,7 +208,7 @@ def test_a_split_run_is_any_run(tmp_path, whole):
 def test_a_split_run_goes_on_in_other_stages(tmp_path, whole, stages, monkeypatch):
     first = ("--stages", "3", "--microbatches", "4", "--checkpoint_every", "5", "--patience", "50")
     with monkeypatch.context() as patch, pytest.raises(ZeroDivisionError):
-        patch.setattr("training.measuring.round_losses.mean_loss", lambda event: 1 / (event.done < 7) and 0.0)
+        patch.setattr(round_losses, "mean_loss", lambda event: 1 / (event.done < 7) and 0.0)
         main.main(arguments(tmp_path, *SPLIT, *first))
     run = train(tmp_path, *SPLIT, "--patience", "50", "--stages", stages, "--resume")
     assert same_tensors(run / "model.safetensors", whole / "model.safetensors")

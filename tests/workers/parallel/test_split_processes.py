@@ -92,7 +92,8 @@ def wait_for(path: Path, process: subprocess.Popen) -> None:
 def test_a_lost_stage_is_named(tmp_path, rank, kind):
     """One that is killed by those that wait for it, one that hangs after a time (here two seconds)."""
     script = tmp_path / "main.py"
-    patch = "from datetime import timedelta\nfrom workers import distributed\ndistributed.STEP = timedelta(seconds=2)"
+    imports = "from datetime import timedelta\nfrom decentralized.workers.parallel import distributed"
+    patch = f"{imports}\ndistributed.STEP = timedelta(seconds=2)"
     script.write_text(ODD_RANK.format(root=str(ROOT), extra=[], patch=patch))
     process = started(script, tmp_path, "--epochs", "100000", "--eval_every", "50", "--checkpoint_every", "50")
     wait_for(tmp_path / "run" / "stage1" / "checkpoints" / "round-*", process)
