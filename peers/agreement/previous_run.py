@@ -8,7 +8,6 @@ Legend: n training and validation samples, m test samples, s = n + m, o samples 
 
 from __future__ import annotations
 
-import contextlib
 import dataclasses
 from collections import defaultdict
 from collections.abc import Sequence
@@ -117,9 +116,12 @@ def find_old_run(previous: str, owner: str, results: Path) -> tuple[Path, Path]:
     for digest_file in sorted(results.glob(f"*/{name_digest_file(previous, owner)}")):
         return digest_file.parent, digest_file
     for folder in sorted(results.glob("*")):
-        with contextlib.suppress(UsageError):  # of another run
-            if read_folder_owner(folder, previous) == owner:
-                raise UsageError(f"the previous run, {folder}, has stored no digests of its samples")
+        try:
+            is_previous = read_folder_owner(folder, previous) == owner
+        except UsageError:  # of another run
+            continue
+        if is_previous:
+            raise UsageError(f"the previous run, {folder}, has stored no digests of its samples")
     raise UsageError(f"the previous run, team-{previous[:8]}-{owner}, is not in {results}")
 
 

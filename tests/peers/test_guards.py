@@ -61,7 +61,7 @@ def test_masks_cancel_and_overflow_is_refused(form, values):
     total = form.unpack(form.pack(words + mask)) + form.unpack(form.pack(words - mask))
     assert form.decode(form.unpack(form.pack(total))).tolist() == [2 * value for value in values]
     assert form.pack(mask) != form.pack(form.draw_mask(b"secret", "another sum", len(values)))
-    for bad in (1e60, np.nan):
+    for bad in (1e120 if form is STATISTICS else 1e60, np.nan):
         with pytest.raises(UsageError, match="cannot be masked"):
             form.encode(np.array([bad]), 2)
 

@@ -18,7 +18,7 @@ from decentralized.peers.page import describe_result
 from decentralized.training import predict
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.score_files import read_scores
-from decentralized.visualization import plot_utils, runs, samples
+from decentralized.visualization import plot_command, runs, samples
 from decentralized.visualization.report import write_report
 from tests.command import refused
 from tests.forked_python import ForkedPython
@@ -53,7 +53,7 @@ def test_an_owner_gets_a_report_a_check_of_its_labels_and_a_model_that_predicts(
     assert "bonn.csv, line" in said.getvalue()
     assert "one owner's part of a team's run" in refused(capsys, main_pruned.main(["--stage1_dir", run.path]))
     assert "one owner's part of a team's run" in refused(capsys, check_labels.main([run.path]))
-    assert "one owner's part of a team's run" in refused(capsys, plot_utils.main([run.path]))
+    assert "one owner's part of a team's run" in refused(capsys, plot_command.main([run.path]))
 
 
 def test_check_says_what_will_leave_before_anything_does(tmp_path, capsys, monkeypatch):

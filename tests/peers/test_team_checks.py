@@ -190,7 +190,7 @@ def test_statistics_hold_the_square_of_every_float32():
 @pytest.mark.slow
 def test_scores_survive_where_the_model_is_sure(tmp_path, monkeypatch):
     choose_scale = ridge.choose_scale
-    monkeypatch.setattr(ridge, "choose_scale", lambda solution: 2 * choose_scale(solution))  # a surer model
+    monkeypatch.setattr(ridge, "choose_scale", lambda solution: 4 * choose_scale(solution))  # a surer model
     folders = [write_images(tmp_path / f"images{k}", ["a", "b"], count=60, seed=k) for k in range(3)]
     team = SmallTeam(tmp_path, folders, "--protocol ridge --model cnn")
     scores_n = team.simulate().scores_n

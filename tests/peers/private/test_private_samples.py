@@ -154,10 +154,12 @@ def test_no_cell_of_a_valid_file_poses_as_further_rows(tmp_path, encoding, end):
     fake_lines = "".join(f"{end}p{k},5,1,no,x" for k in range(20)) + end
     shifted_by_a_byte = "".join(chr(ord(letter) << 8) for letter in fake_lines)
     without = read_rows(rows)
-    for note in (fake_lines, f'"{fake_lines}"', f'",{fake_lines},"', shifted_by_a_byte):
-        samples = read_rows([rows[0], ["new", 1, "1", "no", note], *rows[1:]])
-        assert len(samples.sources) == 10
-        check_neighbours(without, samples)
+    for note in (fake_lines, f'"{fake_lines}"', f'",{fake_lines},"'):
+        with pytest.raises(BrokenTable, match="line 2: .*other persons' rows"):
+            read_rows([rows[0], ["new", 1, "1", "no", note], *rows[1:]])
+    samples = read_rows([rows[0], ["new", 1, "1", "no", shifted_by_a_byte], *rows[1:]])
+    assert len(samples.sources) == 10
+    check_neighbours(without, samples)
 
 
 def test_an_overlong_cell_is_empty_and_a_rounded_identifier_is_noted(tmp_path):
@@ -212,7 +214,8 @@ def test_a_placeholder_names_no_person(tmp_path):
 
 def test_an_unquoted_carriage_return_does_not_split_a_record(tmp_path):
     text = 'patient,dose,city,label,note,more\np1,1,1,no,a\rb,"\np2,1,1,no,,\np3,1,1,no,,\n"\np4,1,1,no,,\n'
-    assert read(write_table(tmp_path, text.encode()), codebook=PERSONS).sources == ("rows.csv, line 6",)
+    with pytest.raises(BrokenTable, match="line 2: .*other persons' rows"):
+        read(write_table(tmp_path, text.encode()), codebook=PERSONS)
 
 
 def test_the_first_line_of_json_lines_decides_nothing(tmp_path):
