@@ -1,19 +1,21 @@
 """Find the folders of a checkout under the package's name.
 
 The folders lie beside `decentralized/`, which holds links to them. `python -m training.predict` first imports
-`training`. That package puts `decentralized.training` in its own place, so that no module is loaded twice.
+`training`. That package puts `decentralized.training` in its own place, and the modules below it are then those of
+the package too. So no module is loaded twice.
 """
 
 from __future__ import annotations
 
 import importlib
+import importlib.util
 import sys
 from importlib.machinery import ModuleSpec, PathFinder
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:  # these take longer to load than the rest of the package
     from collections.abc import Sequence
-    from types import ModuleType
+    from types import CodeType, ModuleType
 
 PACKAGE = "decentralized"
 TOP_LEVEL = {
@@ -29,8 +31,32 @@ class LinkedFolders:
     def find_spec(
         self, fullname: str, path: Sequence[str] | None = None, target: ModuleType | None = None
     ) -> ModuleSpec | None:
-        """Return the spec of a linked folder or script, and None for any other module."""
-        return PathFinder.find_spec(fullname, path[-1:]) if fullname in LINKED and path else None
+        """Return the spec of a linked folder or script, or of a module below a replaced package; else None."""
+        if fullname in LINKED and path:
+            return PathFinder.find_spec(fullname, path[-1:])
+        top = fullname.partition(".")[0]
+        is_replaced = top in TOP_LEVEL and getattr(sys.modules.get(top), "__name__", "") == f"{PACKAGE}.{top}"
+        if not is_replaced or (real := importlib.util.find_spec(f"{PACKAGE}.{fullname}")) is None:
+            return None
+        spec = ModuleSpec(fullname, self, origin=real.origin)  # type: ignore[arg-type]
+        spec.submodule_search_locations = real.submodule_search_locations
+        return spec
+
+    def create_module(self, spec: ModuleSpec) -> ModuleType:
+        """Return the package's module. The import system overwrites its spec, which `exec_module` puts back."""
+        module = importlib.import_module(f"{PACKAGE}.{spec.name}")
+        spec.loader_state = module.__spec__
+        return module
+
+    def exec_module(self, module: ModuleType) -> None:
+        """Give the module its own spec back, on which `importlib.reload` relies."""
+        assert module.__spec__ is not None
+        module.__spec__ = module.__spec__.loader_state
+
+    def get_code(self, fullname: str) -> CodeType | None:
+        """Return the code that `python -m` runs."""
+        real = importlib.util.find_spec(f"{PACKAGE}.{fullname}")
+        return real.loader.get_code(real.name) if real else None  # type: ignore[union-attr]
 
 
 def install_finder() -> None:

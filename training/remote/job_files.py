@@ -25,7 +25,7 @@ from typing import Any, NoReturn
 from decentralized.training.core.prepared_job import Execution, Job
 from decentralized.training.core.run_identity import list_changed_settings
 from decentralized.training.setup.build import build
-from decentralized.training.storage.same_run import FIRST_ALIKE, CannotGoOn
+from decentralized.training.storage.same_run import CannotGoOn, is_trained_alike
 from decentralized.utils.args import Config
 from decentralized.utils.config.fields import marked
 from decentralized.utils.config.from_record import absolute, recorded_fields
@@ -143,7 +143,7 @@ def parse_recipe(text: str | bytes, source: str) -> Recipe:
         whole = False
     if not whole:
         raise UsageError(f"{source} is not a job file, or it is damaged: write it again with the original command.")
-    if is_older(record) and record["format"] < FIRST_ALIKE:
+    if not is_trained_alike(record):
         raise CannotGoOn(
             f"{source} is of an older version, and this version may train differently: write the job files again with "
             "the original command, or run them with the version that wrote them."

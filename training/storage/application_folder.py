@@ -19,7 +19,7 @@ from typing import TypeVar
 from decentralized.training.core.run_identity import Identity, announce_older_record
 from decentralized.training.storage.resolve import resolve_config
 from decentralized.training.storage.run_folder import find_run_folder, lock_run_folder
-from decentralized.training.storage.same_run import FIRST_ALIKE, CannotGoOn, find_difference
+from decentralized.training.storage.same_run import CannotGoOn, find_difference, is_trained_alike
 from decentralized.training.storage.stored_run import check_same_data, compare_settings, is_continued
 from decentralized.utils.args import Config
 from decentralized.utils.config.parser import Given
@@ -59,7 +59,7 @@ def check_stored_results(config: Config, folder: Path) -> None:
     stored = [path for path in paths if path.is_file() and is_continued(config, path.parent)]
     for path in stored:
         record = upgrade_record(read_record(path, "config"))
-        if is_older(record) and record["format"] < FIRST_ALIKE:
+        if not is_trained_alike(record):
             raise refuse_older_results(path.parent, "this version may train differently")
         settings = {**type(config)().changing_results(), **record["config"]}  # flags that are newer have their defaults
         if path.parent != folder:

@@ -14,6 +14,7 @@ import contextlib
 import dataclasses
 import itertools
 import math
+from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
@@ -47,7 +48,7 @@ from decentralized.workers.parallel import distributed
 MOST_DRIFT = 1e-4
 NUDGE = 1e-6  # of the first weights, in the place of another processor's rounding
 BEYOND_ROUNDING = 3  # times what that nudge changes
-FIRST_ALIKE = 18  # from this format on, this version trains nearly every run in the same way
+FIRST_ALIKE = 18  # the last release
 MOST_LOSS_CHANGE, TINY_LOSS = 1e-2, 1e-6  # of the stored weights: relative, and absolute
 
 
@@ -111,6 +112,11 @@ def check_comparable(config: Config, run_dir: Path) -> None:
         check_same_training(run_dir, stored.build_job())
 
 
+def is_trained_alike(record: Mapping[str, Any]) -> bool:
+    """Return whether this version trains nearly every run as the version of an upgraded record did."""
+    return not is_older(record) or record["format"] >= FIRST_ALIKE
+
+
 def needs_replay(run_dir: Path) -> bool:
     """Return whether the run in a folder is an older one whose replay has not agreed yet."""
     record = read_run_record(run_dir)
@@ -138,7 +144,7 @@ def check_replay(run_dir: Path, job: Job) -> None:
 
     if not drift <= MOST_DRIFT:
         # A long training enlarges rounding, so another processor does not reach the stored state either.
-        is_alike = read_run_record(run_dir)["format"] >= FIRST_ALIKE
+        is_alike = is_trained_alike(read_run_record(run_dir))
         if not (is_alike and drift <= BEYOND_ROUNDING * measure_rounding(job, last, replayed_NP)):
             raise refuse_older_run(run_dir, "this version trains it differently")
         say_once(f"the replay of {run_dir} differs by {100 * drift:.2g} %, which rounding explains: the run goes on")

@@ -75,7 +75,7 @@ def upgrade_comparison(path: Path, stored: Json) -> Json:
         return stored
     prefixes = [""]
     if "seeds" in stored:
-        of_seeds = sorted(path.parent.glob("seed-*/comparison.json"), key=lambda one: (len(str(one)), one))
+        of_seeds = sorted(path.parent.glob(f"seed-*/{path.name}"), key=lambda one: (len(str(one)), one))
         prefixes = [f"{one.parent.name}/" for one in of_seeds]
         if of_seeds:
             stored = read_json(of_seeds[0]) | stored
