@@ -298,6 +298,7 @@ def _has_other_ends(seeds: Sequence[Lines]) -> bool:
     key, _ = style.choose_curve(seeds, "loss")
     return len({style.series(lines, "round", key)[0].max(initial=0) for lines in seeds}) > 1
 
+
 if __name__ == "__main__":
     from decentralized.utils.process.command import leave
     from decentralized.visualization.plot_command import main

@@ -302,9 +302,22 @@ def as_flags(config_class: type[Config], given: Given) -> Mapping[str, Any]:
     return given if isinstance(given, Mapping) else read_flags(config_class, given, "")
 
 
+def find_source(config_class: type[Config], given: Mapping[str, Any]) -> str | None:
+    """Return the record that has the settings for flags that are not given. A damaged one under ``--run_name`` has
+    none: it is reported where the run is opened, with the advice to replace that."""
+    source = find_record(config_class, given)
+    if source is None or given.get("config") or given.get("stage1_dir"):
+        return source
+    try:
+        read_recorded(source)
+    except UsageError:
+        return None
+    return source
+
+
 def read_source(config_class: type[Config], given: Mapping[str, Any]) -> tuple[dict[str, Any], dict[str, str] | None]:
     """Return the settings of the record that the flags name, if any, and their origins if it has them."""
-    source = find_record(config_class, given)
+    source = find_source(config_class, given)
     if source is None:
         return {}, None
     record = read_recorded(source)
@@ -315,7 +328,7 @@ def make_config(config_class: type[C], given: Mapping[str, Any], varied: bool = 
     """Return the configuration of the ``given`` flags, with the defaults or the record that they imply. ``varied``:
     what comes out is changed before it is run, so whether a flag counts is not known yet. Raises :class:`UsageError` on
     bad values and where flags contradict each other; warns of flags that do nothing."""
-    source = find_record(config_class, given)
+    source = find_source(config_class, given)
     if source is None:
         given = divide_flags(given, recorded={})
         config = config_class(**config_class.choose_defaults(given), **given)
