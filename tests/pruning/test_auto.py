@@ -207,8 +207,8 @@ def test_a_failed_label_check_is_told_and_not_stored(tmp_path, monkeypatch, caps
     flags = *LEARNED, "--flip_labels", "0.3", "--pruning_algorithm", "el2n", "--train_ratio", "0.6", "--no-control"
     with monkeypatch.context() as patch:
         patch.setattr("decentralized.training.labels.model_outputs.memory", lambda: 1)
-        folder = prune(tmp_path, *flags, "--selection", "triage", "influence", "cover", "grow")
-    assert "in 4 prunings, the samples were chosen without the label check" in capsys.readouterr().out
+        folder = prune(tmp_path, *flags, "--selection", "triage", "cover", "grow")
+    assert "in 3 prunings, the samples were chosen without the label check" in capsys.readouterr().out
     assert "memory" in load(folder / "stage2_el2n_0.6/config.json")["pruning"]["check_failure"]
     assert {path.name.split("-")[0] for path in folder.glob("influence/*.safetensors")} == {"record"}
     prune(tmp_path, *flags, "--overwrite")

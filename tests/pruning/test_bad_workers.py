@@ -8,7 +8,7 @@ import pytest
 import torch
 
 from decentralized.pruning.choosing import kept_samples
-from decentralized.pruning.rules import balanced_removal, cover
+from decentralized.pruning.rules import cover
 from decentralized.training.protocols import load_protocol
 from decentralized.training.setup.build import build
 from decentralized.utils.args import Config
@@ -31,11 +31,11 @@ def test_the_output_counts_the_labels_that_stay_and_its_advice_removes_them(tmp_
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("selection", "protocol", "least"), [("influence", "gossip", 0), ("cover", "fedavg", 1)])
-def test_the_kept_share_is_divided_by_the_sound_samples(tmp_path, monkeypatch, selection, protocol, least):
-    for module in balanced_removal, cover, kept_samples:
+@pytest.mark.parametrize(("protocol", "least"), [("gossip", 0), ("fedavg", 1)])
+def test_the_kept_share_is_divided_by_the_sound_samples(tmp_path, monkeypatch, protocol, least):
+    for module in cover, kept_samples:
         monkeypatch.setattr(module, "suspect_labels", lambda stage1: (stage1.run.worker_of_n == 1).double().numpy())
-    flags = f"--pruning_algorithm if --train_ratio 0.4 --prune_scope global --selection {selection} --no-control"
+    flags = "--pruning_algorithm if --train_ratio 0.4 --prune_scope global --selection cover --no-control"
     folder = prune(tmp_path, *flags.split(), "--protocol", protocol, "--plots", str(least == 0))
     [stage] = folder.glob("stage2_*")
     before, after = (np.array([len(ids) for ids in read_partition(path)]) for path in (folder / "stage1", stage))

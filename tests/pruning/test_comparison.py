@@ -83,7 +83,7 @@ def test_the_record_is_what_the_predictions_say(folder):
 
 @pytest.mark.slow
 def test_without_control_and_without_plots(tmp_path, monkeypatch):
-    for module in "figures", "plot_utils", "influence_plots":  # an import of them now fails
+    for module in "plots.figures", "plot_utils", "plots.score_plots":  # an import of them now fails
         monkeypatch.setitem(sys.modules, f"decentralized.visualization.{module}", None)
     above = prune(tmp_path, "--pruning_algorithm", "if", *HALF, "--no-control", "--seeds", "2", "--no-plots")
     folder = above / "seed-0"

@@ -17,7 +17,7 @@ from decentralized.pruning.choosing import kept_samples
 from decentralized.pruning.choosing.kept_samples import select_kept_samples
 from decentralized.pruning.experiment.cell_prunings import Prunings
 from decentralized.pruning.stage2 import continuation, stage2_course
-from decentralized.pruning.stage2.stage2_run import configure_stage2
+from decentralized.pruning.stage2.stage2_settings import configure_stage2
 from decentralized.training.labels.checked_run import choose_judging_rounds
 from decentralized.training.scoring.stage1 import open_stage1
 from decentralized.training.storage.kept_models import choose_rounds
@@ -144,19 +144,19 @@ def test_nothing_is_trained_if_nothing_goes(tmp_path, monkeypatch):
 
 
 @pytest.mark.fast_cases(1)
-@pytest.mark.parametrize("flags, rules, stages", [(AUTO, 17, 1), (("--wrong_labels", "drop"), 17, 1), (AUTO, 16, 3)])
-def test_given_epochs_are_trained_once_if_nothing_goes(tmp_path, monkeypatch, capsys, flags, rules, stages):
+@pytest.mark.parametrize("flags", [AUTO, ("--wrong_labels", "drop")])
+def test_given_epochs_are_trained_once_if_nothing_goes(tmp_path, monkeypatch, capsys, flags):
     monkeypatch.setattr(kept_samples, "keep_sound", lambda stage1, *_: stage1.job.train_ids)
-    run = prune(tmp_path, *flags, *CONTINUE, "--stage2_epochs", "2", "--rules", rules)
+    run = prune(tmp_path, *flags, *CONTINUE, "--stage2_epochs", "2")
     comparison = load(run / "comparison.json")
     assert comparison["saved"] == {"samples": [300, 300], "rounds": [6, 6]}
-    assert len(list(run.glob("stage2*"))) == stages
-    assert ("nothing was removed, so no difference" in capsys.readouterr().out) == (stages == 1)
+    assert len(list(run.glob("stage2*"))) == 1
+    assert "nothing was removed, so no difference" in capsys.readouterr().out
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("flags, is_trained", [(CONTINUE, True), ((), False), ((*CONTINUE, "--rules", "16"), False)])
-def test_a_correction_of_no_label_only_continues_a_new_run(tmp_path, capsys, flags, is_trained):
+@pytest.mark.parametrize("flags, is_trained", [(CONTINUE, True), ((), False)])
+def test_a_correction_of_no_label_only_continues(tmp_path, capsys, flags, is_trained):
     run = prune(tmp_path, "--wrong_labels", "relabel", "--stage2_epochs", "1", "--no-control", *flags)
     assert bool(list(run.glob("stage2*"))) == is_trained
     assert ("so stage 2 only continues" if is_trained else "nothing to train again") in capsys.readouterr().out
@@ -229,10 +229,9 @@ def test_without_the_initial_part_a_program_starts_at_its_model(tmp_path, monkey
     assert pruned.history.consensus_val_loss.iloc[0] == pytest.approx(run.history.consensus_val_loss.iloc[-1], rel=1e-5)
 
 
-@pytest.mark.parametrize("epochs, rules, is_large, count", [(8, 15, True, 3), (12, 15, True, 8), (8, 14, True, 8),
-                                                            (8, 15, False, 8)])  # fmt: skip
-def test_three_models_check_only_a_short_training_of_a_large_run(epochs, rules, is_large, count):
-    job = digits_job(rules=rules)
+@pytest.mark.parametrize("epochs, is_large, count", [(8, True, 3), (12, True, 8), (8, False, 8)])
+def test_three_models_check_only_a_short_training_of_a_large_run(epochs, is_large, count):
+    job = digits_job()
     job.sample_products = 10**10 if is_large else 1
     rounds = choose_judging_rounds(SimpleNamespace(job=job, summary={"rounds": 640, "epochs": epochs}))
     assert (len(rounds), rounds[-1]) == (count, 640)

@@ -170,7 +170,8 @@ def test_a_model_that_guesses_gets_no_verdict(tmp_path, capsys):
 
 
 @pytest.mark.slow
-def test_warnings_of_flags_come_once_before_the_training(tmp_path, capsys):
+def test_warnings_of_flags_come_once_before_the_training(tmp_path, capsys, monkeypatch):
+    monkeypatch.setattr("decentralized.utils.process.progress._SAID", set())  # tests without a command leave lines
     prune(tmp_path, "--pruning_algorithm", "delete", *TOP, "--lr", "0.2", "--seeds", "2", "--no-quiet", "--no-control")
     before, _, after = capsys.readouterr().err.partition("on cpu, random weights")
     causes = "are unlikely to predict retraining", "removing 40 %"
@@ -210,7 +211,7 @@ def test_scoring_a_named_run_never_trains_it_again(pruned_run, copy_run, capsys)
 
 @pytest.mark.slow
 def test_experiments_of_one_name_keep_all_tables_and_scores(tmp_path, capsys):
-    flags = "--pruning_algorithm", "random", "noprune", "--train_ratio", 0.6, 0.4, "--model_B", "linear", "--rules", 9
+    flags = "--pruning_algorithm", "random", "noprune", "--train_ratio", 0.6, 0.4, "--model_B", "linear"
     folder = prune(tmp_path, *flags, "--alpha", 1, 2)
     earlier = f"{100 * summary(folder / 'alpha-1/seed-0/stage1')['test_accuracy']:.1f} %"
     shutil.rmtree(folder / "alpha-1")
@@ -219,8 +220,8 @@ def test_experiments_of_one_name_keep_all_tables_and_scores(tmp_path, capsys):
     assert earlier in (folder / "report.html").read_text(encoding="utf-8")
     assert set(pd.read_csv(folder / "scores.csv")["alpha"]) == {2, 3, 4}
     axes = draw_experiment(folder / "experiment-2.json").axes[0]
-    assert axes.get_ylabel().startswith("validation")
-    assert axes.collections[0].get_offsets()[0, 1] == summary(folder / "alpha-3/seed-0/stage1")["test_loss"]
+    assert axes.get_ylabel().startswith("test loss")
+    assert axes.get_title("left") == "alpha 3, 60 % kept"
 
 
 @pytest.mark.ci_every(2)

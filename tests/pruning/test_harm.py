@@ -131,8 +131,7 @@ def test_the_folds_add_up_to_if_on_the_loss_whatever_the_objective(tmp_path, fla
 
 
 def test_the_seed_draws_the_folds_of_many_validation_samples():
-    in_turn, first, again, second = (harm.Team(seed).deal_folds(1000).own_v for seed in (None, 0, 0, 1))
-    assert torch.equal(in_turn, torch.arange(1000) % 200)
+    first, again, second = (harm.Team(seed).deal_folds(1000).own_v for seed in (0, 0, 1))
     assert torch.equal(first, again) and not torch.equal(first, second)
     assert (first.bincount() == 5).all()
     assert len(first[::10].unique()) > 70  # of ten classes in turn, each would fill 20 folds

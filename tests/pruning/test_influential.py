@@ -12,7 +12,6 @@ from decentralized.pruning.rules.triage import WRONG, Evidence, place_influentia
 from decentralized.training.scoring.stage1 import open_stage1
 from decentralized.utils.config.parser import parse
 from decentralized.utils.config.pruning_flags import PruningConfig
-from decentralized.utils.stored.formats import FORMAT, Rules
 from tests.command import arguments, load, prune
 
 IDS = np.arange(240)
@@ -89,10 +88,9 @@ def test_influences_of_both_signs_do_not_cancel():
     assert measure_sizes(np.array([[3.0, -3.0], [1.0, 1.0]])).tolist() == [3, 1]
 
 
-def test_small_data_small_classes_and_older_formats_keep_the_cover():
+def test_small_data_and_small_classes_keep_the_cover():
     demands = [Demand(0.5, 12_000, 10), Demand(0.6, 1295, 10), Demand(0.6, 11_500, 100), Demand(0.05, 50_000, 10)]
-    assert [is_large(demand, Rules(FORMAT)) for demand in demands] == [True, False, False, False]
-    assert not is_large(demands[0], Rules(17))
+    assert [is_large(demand) for demand in demands] == [True, False, False, False]
 
 
 @pytest.fixture
@@ -133,10 +131,8 @@ def test_a_command_says_that_it_has_kept_the_influential_half(tmp_path, capsys, 
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("flags", ["--rules 17", "--train_ratio 0.2", ""])
-def test_the_cover_stays_in_older_formats_for_few_samples_and_without_folds(
-    tmp_path, capsys, monkeypatch, low_border, flags
-):
+@pytest.mark.parametrize("flags", ["--train_ratio 0.2", ""])
+def test_the_cover_stays_for_few_samples_and_without_folds(tmp_path, capsys, monkeypatch, low_border, flags):
     if not flags:
         monkeypatch.setattr(harm, "FEWEST_FOLDS", 1000)
     prune(tmp_path, *FLAGS, *flags.split())

@@ -1,6 +1,5 @@
 """The cover and the growth choose what they are meant to, on a whole run. These tests belong to `make test`."""
 
-from types import SimpleNamespace
 
 import numpy as np
 import pytest
@@ -9,8 +8,8 @@ from decentralized.pruning.choosing.kept_samples import keep_share
 from decentralized.pruning.rules import growth
 from decentralized.pruning.rules.cover import place_in_covers
 from decentralized.pruning.rules.growth import describe_pool
-from decentralized.training.labels.label_check import LabelCheck, measure_margins
-from decentralized.training.labels.pruning_doubts import list_further_suspects, load_doubts, suspect_labels
+from decentralized.training.labels.label_check import measure_margins
+from decentralized.training.labels.pruning_doubts import find_contradicted, find_memorized, suspect_labels
 from decentralized.training.scoring.score_cache import load_pruning_scores
 from decentralized.training.scoring.stage1 import open_stage1
 from decentralized.utils.config.parser import parse
@@ -47,32 +46,11 @@ def test_a_small_cover_has_no_weights_where_many_samples_are_memorized(stage1, m
 
     weighted = cover("if", 0.2), cover("if", 0.5)
     assert weighted[0] != cover("random_scores", 0.2)
-    doubts = load_doubts(stage1)
-    assert not (doubts.is_memorized_n & ~doubts.is_contradicted_n).any()
+    assert not (find_memorized(stage1) & ~find_contradicted(stage1)).any()
     memorizing = stage1.run.worker_of_n.numpy() == 0
     monkeypatch.setattr("decentralized.pruning.rules.cover.find_memorized", lambda stage1: memorizing)
     assert weighted[0] != cover("if", 0.2) == cover("random_scores", 0.2)
     assert weighted[1] == cover("if", 0.5)
-
-
-def test_where_many_labels_are_wrong_the_next_suspects_go_too(stage1, tmp_path):
-    flags = "--flip_labels 0.35 --max_train 900 --epochs 8 --partition iid".split()
-    noisy = open_stage1(parse(PruningConfig, arguments(tmp_path, *flags), ""))
-    doubts = load_doubts(noisy)
-    is_flipped_n = np.isin(np.arange(len(doubts.further_n)), noisy.job.corruption["flipped"])
-    kept = keep_share(noisy, noisy.scores("random")[0], 0.5, "influence")
-    assert not doubts.further_n[kept].any() and not doubts.suspicion_n[kept].any()
-    assert is_flipped_n[doubts.further_n > 0].mean() > 3 * is_flipped_n[kept].mean()
-    assert not load_doubts(stage1).further_n.any()
-
-
-def test_further_suspects_follow_the_margin_within_each_workers_estimate():
-    expected_m = np.array([0.9, 0.5, 0.4, 0.3, 0.3, 0.1, 0.1, 0.1])
-    margin_m = np.array([-0.9, 0.8, 0.1, -0.2, 0.2, -0.7, 0.5, 0.5])
-    judgement = SimpleNamespace(expected_m=expected_m, is_wrong_m=expected_m > 0.5, unknown=())
-    zeros_m, worker_m = np.zeros(8, int), np.repeat([0, 1], [5, 3])
-    check = LabelCheck(None, zeros_m, np.arange(8), worker_m, zeros_m, judgement, margin_m=margin_m)
-    assert list_further_suspects(check).tolist() == [3, 1]
 
 
 def test_a_margin_compares_the_label_with_the_likeliest_other_class():

@@ -67,19 +67,15 @@ def test_an_experiment_has_kfac_beside_if(tmp_path, capsys):
     assert table.is_harmful_kfac.sum() > 50 and not table.is_harmful_kfac.equals(table.is_harmful_if)
 
 
-@pytest.mark.fast_cases(1)
-@pytest.mark.parametrize("rules", ["13", "14"])
-def test_an_overestimated_memorization_spoils_no_right_labels(tmp_path, monkeypatch, rules):
+@pytest.mark.slow
+def test_an_overestimated_memorization_spoils_no_right_labels(tmp_path, monkeypatch):
     def overshoot(outputs, labels, is_trained):
         return torch.from_numpy(outputs[-1] - 9 * np.eye(10)[labels] * is_trained[:, None])
 
     monkeypatch.setattr(checked_judgement, "forget_own_labels", overshoot)
-    run = train(tmp_path, "--checked_labels", "val", "--rules", rules).read_finished_run()
+    run = train(tmp_path, "--checked_labels", "val").read_finished_run()
     judgement = check_labels(run).judgement
-    if rules == "13":
-        assert judgement.is_wrong_m.sum() > 100
-    else:
-        assert judgement.is_wrong_m.sum() <= 5 and judgement.expected_m.sum() < 15
+    assert judgement.is_wrong_m.sum() <= 5 and judgement.expected_m.sum() < 15
 
 
 @pytest.mark.fast_cases(1)

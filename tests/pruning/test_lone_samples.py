@@ -26,7 +26,6 @@ def list_smallest_shards(folder):
         "--train_ratio 0.08 --selection top --model",
         "--train_ratio 0.08 --selection cover --model",
         "--train_ratio 0.08 --selection ccs --model",
-        "--train_ratio 0.08 --selection influence --model",
         "--train_ratio 0.08 --selection grow --model",
         "--train_ratio 0.08 --prune_scope global --model",
         "--train_ratio 0.05 --prune_scope global --selection top --prune_steps 4 --model",

@@ -1,8 +1,13 @@
-"""Formats 12 to 14 keep the samples, and write the three CSV files, as version 0.8.0 did."""
+"""Pin the kept samples and the three CSV files.
 
+python -m tests.pruning.test_pinned_files    write pinned_files.json.xz anew
+"""
+
+import contextlib
 import io
 import json
 import lzma
+import tempfile
 from pathlib import Path
 
 import numpy as np
@@ -13,20 +18,18 @@ from decentralized import main_pruned
 from tests.data.checked.cheap_tables import FLAGS, NAMES, check_rows, make_animals
 
 PINNED = Path(__file__).with_name("pinned_files.json.xz")
-CASES = ["14 expert", "12 none", "13 none", "14 none", "13 expert", "13 val", "14 val"]  # rules and checked labels
+CASES = ["expert", "none", "val"]  # the checked labels
 COMMANDS = [
     "--pruning_algorithm if --train_ratio auto",
     "--pruning_algorithm kfac --train_ratio 0.5",
     "--wrong_labels relabel",
-    "--pruning_algorithm if --train_ratio 0.7 --selection influence",
     "--pruning_algorithm random --train_ratio 0.7",
     "--wrong_labels drop",
 ]
 
 
-def write_files(case):
+def write_files(checked):
     """Run all commands in the current folder, and return the text of the files after each."""
-    rules, checked = case.split()
     table, true = make_animals(400)
     rng = np.random.default_rng(1)
     table["label"] = np.where(rng.random(400) < 0.25, rng.choice(NAMES, 400), table.label)
@@ -36,7 +39,7 @@ def write_files(case):
         table["split"] = np.repeat(["val", "test", "train"], [150, 50, 200])
         table.loc[:179, "label"] = true[:180]
     table.to_csv("t.csv", index=False)
-    words = [*FLAGS, *f"--dataset_path t.csv --rules {rules} --run_name run --dtype float64 --no-control".split()]
+    words = [*FLAGS, *"--dataset_path t.csv --run_name run --dtype float64 --no-control".split()]
     words += [] if checked == "none" else ["--checked_labels", checked]
     texts = {}
     for command in COMMANDS:
@@ -54,7 +57,7 @@ def read_rows(text):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("case", CASES)
-def test_the_files_are_the_released_ones(case, tmp_path, monkeypatch):
+def test_the_files_are_the_pinned_ones(case, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     pinned, texts = json.loads(lzma.decompress(PINNED.read_bytes()))[case], write_files(case)
     assert list(texts) == list(pinned)
@@ -67,3 +70,11 @@ def test_the_files_are_the_released_ones(case, tmp_path, monkeypatch):
             else:
                 is_same = table[column].fillna("") == expected[column].fillna("")
             assert (~is_same).sum() <= 4, (name, column)  # another processor may round a near tie the other way
+
+
+if __name__ == "__main__":
+    files = {}
+    for case in CASES:
+        with tempfile.TemporaryDirectory() as folder, contextlib.chdir(folder):
+            files[case] = write_files(case)
+    PINNED.write_bytes(lzma.compress(json.dumps(files).encode()))

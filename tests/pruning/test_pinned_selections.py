@@ -1,4 +1,4 @@
-"""The selections keep the samples that they kept when they were released. Only CCS has changed since."""
+"""Pin the samples that each selection keeps."""
 
 import dataclasses
 from pathlib import Path
@@ -11,7 +11,6 @@ from decentralized.training.labels.margins import measure_margins
 from decentralized.training.scoring.stage1 import open_stage1
 from decentralized.utils.config.parser import parse
 from decentralized.utils.config.pruning_flags import PruningConfig
-from decentralized.utils.stored.formats import FORMAT, Rules
 from tests.command import arguments, load
 
 PINNED = load(Path(__file__).with_name("pinned_selections.json"))
@@ -38,9 +37,7 @@ def assert_pinned(kept, pinned):
 
 
 @pytest.mark.parametrize("case", PINNED_TRIAGE)
-def test_triage_and_auto_keep_the_released_samples(request, case, monkeypatch):
-    for rule in ("has_centred_scores", "has_uniform_control"):
-        monkeypatch.setattr(vars(Rules)[rule], "first_format", FORMAT + 1)
+def test_triage_and_auto_keep_the_pinned_samples(request, case):
     labels, method, scope, share = case.split()
     stage1 = request.getfixturevalue(labels)
     stage1 = dataclasses.replace(stage1, config=dataclasses.replace(stage1.config, prune_scope=scope))
@@ -48,8 +45,7 @@ def test_triage_and_auto_keep_the_released_samples(request, case, monkeypatch):
 
 
 @pytest.mark.parametrize("case", PINNED)
-def test_the_kept_samples_are_the_released_ones(noisy, case, monkeypatch):
-    monkeypatch.setattr(vars(Rules)["has_margins_in_ccs"], "first_format", FORMAT + 1)
+def test_the_kept_samples_are_the_pinned_ones(noisy, case):
     selection, scope, share = case.split()
     config = dataclasses.replace(noisy.config, selection=selection, prune_scope=scope)
     kept = select_kept_samples(dataclasses.replace(noisy, config=config), "if", float(share))

@@ -1,4 +1,4 @@
-"""Pin what a pruning, a comparison of methods and a correction store under the rules of format 15.
+"""Pin what a pruning, a comparison of methods and a correction store.
 
 python -m tests.pruning.test_pinned_stages    write pinned_stages.json anew
 """
@@ -12,7 +12,7 @@ import pytest
 from tests.command import load, prune
 
 PINNED = Path(__file__).with_name("pinned_stages.json")
-TRAINING = "--rules 15 --epochs 12 --flip_labels 0.2 --dtype float64 --scheduler multistep --milestones 8 --threads 1"
+TRAINING = "--epochs 12 --flip_labels 0.2 --dtype float64 --scheduler multistep --milestones 8 --threads 1"
 COMMANDS = {
     "pruning": "--pruning_algorithm if --train_ratio auto --stage2_from stage1",
     "shorter": "--pruning_algorithm if --train_ratio 0.7 --prune_scope global --stage2_epochs 9",
@@ -38,7 +38,7 @@ def describe_stages(folder, name):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("name", COMMANDS)
-def test_the_stages_are_as_released(name, tmp_path):
+def test_the_stages_are_as_pinned(name, tmp_path):
     assert describe_stages(tmp_path, name) == load(PINNED)[name]
 
 

@@ -58,7 +58,7 @@ def test_steps_that_are_done_are_not_done_again(copy, monkeypatch):
     words = ("--pruning_algorithm", "delete", "--train_ratio", "0.5", "--prune_steps", "3")
     folder = prune(copy, *words)
     assert len(list((folder / "influence").glob("delete*.zarr"))) == 3
-    monkeypatch.setattr("training.scoring.score_cache.score_samples", None)
+    monkeypatch.setattr("decentralized.training.scoring.score_cache.score_samples", None)
     shutil.rmtree(folder / "stage2_delete_0.5_steps3")
     prune(copy, *words)
     assert summary(folder / "stage2_delete_0.5_steps3")["rounds"] == summary(folder / "stage1")["rounds"]

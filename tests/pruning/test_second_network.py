@@ -24,7 +24,6 @@ from tests.command import load, prune
     ("--model_A resnet_quick --model_B cnn_quick", "--model resnet_quick", "--model cnn_quick"),
     ("--model resnet_quick --model_B mlp --scheduler constant", "--model resnet_quick --scheduler constant",
      "--model mlp --scheduler constant"),
-    ("--model cnn_quick --model_B mlp --rules 10", "--model cnn_quick", "--model cnn_quick"),
 ])  # fmt: skip
 def test_each_network_has_the_settings_of_its_own_command(both, first, second):
     config = parse(PruningCommand, both.split(), "")

@@ -13,6 +13,7 @@ from torch import nn
 import decentralized as dl
 from decentralized import main, main_pruned
 from decentralized.pruning.rules.cover import rank_samples
+from decentralized.pruning.rules.kept_counts import count_kept
 from decentralized.training.labels.pruning_doubts import suspect_labels
 from decentralized.training.scoring.stage1 import open_stage1
 from decentralized.training.storage.resolve import resolve_command
@@ -32,9 +33,9 @@ def read_kept(stage):
 
 def select_highest(folder, share):
     record, kept = read_scores(folder / "influence/if.zarr"), set()
-    for worker in np.unique(record["worker"]):
+    for worker, count in enumerate(count_kept(np.bincount(record["worker"]), share)):
         mine = record["worker"] == worker
-        kept |= set(record["sample_id"][mine][np.argsort(-record["scores"][mine])[: round(share * mine.sum())]])
+        kept |= set(record["sample_id"][mine][np.argsort(-record["scores"][mine])[:count]])
     return kept
 
 
@@ -43,17 +44,16 @@ def train(data, folder, **flags):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("rules", "by_cover", "by_top"), [(8, "", "_top"), (7, "_cover", "")])
-def test_the_default_follows_the_format_and_the_other_selection_gets_a_suffix(tmp_path, rules, by_cover, by_top):
-    folder = prune(tmp_path, *HALF, "--rules", rules)
+def test_other_selections_than_the_default_get_a_suffix(tmp_path):
+    folder = prune(tmp_path, *HALF)
     assert [path.name for path in folder.glob("stage2*")] == ["stage2_if_0.5"]
-    for selection in ("cover", "top"):  # without --rules: the run says them
+    for selection in ("cover", "top"):
         prune(tmp_path, *HALF, "--selection", selection, "--resume")
-    cover, top = (folder / f"stage2_if_0.5{suffix}" for suffix in (by_cover, by_top))
-    assert set(folder.glob("stage2*")) == {cover, top}
+    cover, top = folder / "stage2_if_0.5_cover", folder / "stage2_if_0.5_top"
+    assert set(folder.glob("stage2*")) == {folder / "stage2_if_0.5", cover, top}
     assert read_kept(top) == select_highest(folder, 0.5) != read_kept(cover)
     assert list(map(len, read_partition(cover))) == list(map(len, read_partition(top)))
-    assert load(folder / f"comparison_if_0.5{by_cover}.json")["selection"] == "cover"
+    assert load(folder / "comparison_if_0.5_cover.json")["selection"] == "cover"
 
 
 def test_global_pruning_keeps_the_highest_scores_and_random_pruning_is_uniform(copy_run, pruned_run, capsys):
@@ -106,9 +106,9 @@ def test_steps_and_the_choice_of_a_share_use_the_cover(tmp_path):
 
 @pytest.mark.slow
 def test_wrong_labels_go_first_and_test_labels_have_no_say(tmp_path):
-    folder = prune(tmp_path, *NOISY, *HALF[:2], "--train_ratio", "0.75", "--no-control", "--selection", "influence")
+    folder = prune(tmp_path, *NOISY, *HALF[:2], "--train_ratio", "0.75", "--no-control", "--selection", "cover")
     flipped = set(load(folder / "stage1/corruption.json")["flipped"])
-    kept = read_kept(folder / "stage2_if_0.75_influence")
+    kept = read_kept(folder / "stage2_if_0.75_cover")
     assert len(flipped & kept) < 0.3 * len(flipped)
     stage1 = open_stage1(parse(PruningConfig, arguments(tmp_path, *NOISY), "", varied=True))
     suspicion = suspect_labels(stage1)

@@ -5,9 +5,6 @@ from __future__ import annotations
 import pytest
 
 from decentralized import main, main_pruned
-from decentralized.utils.args import Config
-from decentralized.utils.config.defaults import describe_chosen_optimizer
-from decentralized.utils.config.parser import parse
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.pruning_sentences import (
     describe_verdict,
@@ -51,15 +48,6 @@ def test_the_share_decides_what_is_suggested(share, flags):
 
 def test_nothing_is_suggested_where_nothing_was_lost():
     assert not suggest_pruning(LOSS | {"over_stage1": (-0.01, -0.03, 0.01)}, 0.2)
-
-
-def test_a_default_optimizer_is_named_with_its_settings():
-    def describe(words: str) -> str | None:
-        return describe_chosen_optimizer(vars(parse(Config, words.split(), "", varied=True)))
-
-    assert describe("--model squeezenet").startswith("optimizer AdamW (lr 0.002, batch_size 8) instead of SGD")
-    assert describe("--model squeezenet --optimizer sgd") is None
-    assert describe("--model mlp --optimizer adamw") is None
 
 
 @pytest.mark.slow

@@ -8,7 +8,7 @@ from decentralized.attribution.cascade import score_edges
 from decentralized.attribution.method import score_samples
 from decentralized.training import trainer
 from decentralized.training.protocols import load_protocol
-from decentralized.training.scoring.explain import score_queries, select_test_samples
+from decentralized.training.scoring.query_scores import score_predictions, select_test_samples
 from decentralized.training.scoring.recorded_run import RecordedRun
 from decentralized.training.scoring.retrain import train_replicas
 from decentralized.training.scoring.stage1 import open_stage1
@@ -55,7 +55,7 @@ def test_a_prediction_is_explained_through_rounds_without_workers(tmp_path):
     stage1 = open_stage1(PruningConfig(**ABSENT, model="mlp", eval_every=1, results_dir=str(tmp_path), quiet=True))
     unknown = [line["train_loss"] is None for line in metrics(stage1.run_dir)[1:]]
     assert sum(unknown) == count_empty_rounds(stage1.job) > 0
-    assert score_queries(stage1, select_test_samples(stage1.job, [0, 1]))[1].abs().sum(1).min() > 0
+    assert score_predictions(stage1, "cascade", select_test_samples(stage1.job, [0, 1])).abs().sum(1).min() > 0
 
 
 def test_a_run_ends_when_all_workers_are_isolated(tmp_path, capsys):

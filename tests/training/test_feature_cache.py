@@ -137,7 +137,7 @@ import os, sys, torch
 from safetensors.torch import save_file
 from decentralized.training.core.frozen_features import FrozenNetwork
 from decentralized.training.setup.build import build
-from decentralized.utils.config import Config
+from decentralized.utils.args import Config
 from decentralized.workers.parallel import distributed
 
 distributed.join(torch.device("cpu"))

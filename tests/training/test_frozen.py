@@ -9,7 +9,7 @@ import torch
 
 import decentralized as dl
 from decentralized import main, main_pruned
-from decentralized.networks import find_head, load_model, load_trained
+from decentralized.networks import find_head, load_model, read_trained
 from decentralized.training.core.frozen_features import BATCH, FrozenNetwork
 from decentralized.training.core.text_batches import find_ignored_padding
 from decentralized.training.prediction.trained_model import open_model
@@ -33,7 +33,7 @@ def arguments(folder: Path, *flags: str) -> list[str]:
 def test_only_the_last_layer_changes_and_the_file_is_whole(tmp_path):
     assert main.main(arguments(tmp_path)) == 0
     stage, job = tmp_path / "run" / "stage1", build(Config(max_train=200, num_workers=3, epochs=3, trainable="head"))
-    trained, fresh = load_trained(stage / "model.safetensors"), load_model("cnn", 10, (1, 8, 8), seed=None)
+    trained, fresh = read_trained(stage / "model.safetensors")[0], load_model("cnn", 10, (1, 8, 8), seed=None)
     fresh.load_state_dict(job.frozen.body.state_dict(), strict=False)  # the network that the run started from
     place, layer = find_head(trained)
     for name, tensor in trained.state_dict().items():
@@ -185,24 +185,20 @@ def test_texts_are_not_padded_and_their_bits_depend_on_no_other_text(texts):
     assert frozen.compute_inputs(torch.full((1, 5), frozen.padding)).isfinite().all()
 
 
-def test_parts_share_their_batches_and_long_texts_go_alone_since_format_14(texts, cache):
-    for rules, size in (13, 4), (14, 1):
-        job = build(dataclasses.replace(texts, rules=rules))
-        frozen = job.frozen
-        assert torch.equal(job.samples.inputs_n, frozen.transform(job.dataset.inputs_n))
-        assert torch.equal(job.test_samples.inputs_n, frozen.transform(job.dataset.test_inputs_m))
-        long_texts = dataclasses.replace(frozen.samples, inputs_n=torch.ones(8, 70, dtype=torch.int64))
-        assert len(frozen.split_batches(long_texts, torch.arange(8))[0]) == size
-    assert len(list((cache / "decentralized-learning" / "features").iterdir())) == 2
+def test_parts_share_their_batches_and_long_texts_go_alone(texts, cache):
+    job = build(texts)
+    frozen = job.frozen
+    assert torch.equal(job.samples.inputs_n, frozen.transform(job.dataset.inputs_n))
+    assert torch.equal(job.test_samples.inputs_n, frozen.transform(job.dataset.test_inputs_m))
+    long_texts = dataclasses.replace(frozen.samples, inputs_n=torch.ones(8, 70, dtype=torch.int64))
+    assert len(frozen.split_batches(long_texts, torch.arange(8))[0]) == 1
+    assert len(list((cache / "decentralized-learning" / "features").iterdir())) == 1
 
 
-def test_older_runs_keep_their_padded_texts_and_their_own_cache(texts, cache):
-    new = build(texts)
-    old = build(dataclasses.replace(texts, rules=11))
-    padded_BF = old.frozen.body(old.frozen.samples.inputs_n[:BATCH].long())
-    assert torch.equal(old.samples.inputs_n[:BATCH], (padded_BF - old.frozen.mean_F) / old.frozen.std_F)
-    assert torch.allclose(new.samples.inputs_n, old.samples.inputs_n, atol=1e-4)
-    assert len(list((cache / "decentralized-learning" / "features").iterdir())) == 2
+def test_texts_have_the_same_features_without_their_padding(texts, cache):
+    job = build(texts)
+    padded_BF = job.frozen.body(job.frozen.samples.inputs_n[:BATCH].long())
+    assert torch.allclose(job.samples.inputs_n[:BATCH], (padded_BF - job.frozen.mean_F) / job.frozen.std_F, atol=1e-4)
 
 
 def test_a_network_that_reads_the_padding_keeps_it(texts):

@@ -29,7 +29,7 @@ from decentralized.utils.config.fields import GROUPS
 from decentralized.utils.config.parser import parse
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.process.command import restore_settings
-from decentralized.utils.stored.run_files import read_labels, read_partition, read_topology
+from decentralized.utils.stored.run_files import read_labels, read_partition
 from decentralized.valuation.args import ValuationConfig
 from tests import ROOT, command
 from tests.command import arguments, metrics, refused, same_tensors, summary, train
@@ -196,7 +196,7 @@ def test_run_directory_keeps_the_contract(finished):
     assert len(shards) == 4 and len(np.unique(held)) == len(held)
     labels_n, names = read_labels(finished)
     assert len(names) == 10 and held.max() < len(labels_n)
-    assert read_topology(finished).keys()
+    assert command.load(finished / "topology.json").keys() >= {"mode", "num_workers", "matrices"}
 
 
 def test_final_model_reproduces_the_test_accuracy(finished):
@@ -387,7 +387,7 @@ def interrupt(*_, **__):
 )  # fmt: skip
 def test_an_interrupt_says_what_is_there(where, words, what, tmp_path, capsys, monkeypatch):
     with monkeypatch.context() as patched:
-        patched.setattr(where, interrupt)
+        patched.setattr(f"decentralized.{where}", interrupt)
         assert main.main(arguments(tmp_path, *words.split())) == 130
     [line] = [line for line in capsys.readouterr().err.splitlines() if line.startswith("interrupted")]
     assert re.search(what, line)

@@ -77,12 +77,6 @@ def test_one_worker_is_its_own_consensus(tmp_path):
     assert (run_dir / "predictions.npz").exists()
 
 
-@pytest.mark.slow
-def test_runs_of_format_3_report_the_mean_model(tmp_path):
-    run_dir = train(tmp_path, *FLAGS, "--rules", "3")
-    assert summary(run_dir)["has_consensus"] and "consensus_val_loss" in metrics(run_dir)[-1]
-
-
 @pytest.mark.parametrize("protocol, has_consensus", [("gossip", False), ("choco", False), ("fedavg", True)])
 def test_a_graph_of_two_parts_has_no_consensus(tmp_path, protocol, has_consensus):
     """Files with such a graph are refused; graphs of own code may have it."""

@@ -61,7 +61,6 @@ def test_records_and_tables_have_the_true_length(tmp_path):
     stage = train(tmp_path, "--local_steps", "30")
     assert (summary(stage)["epochs"], summary(stage)["asked_epochs"], metrics(stage)[-1]["epoch"]) == (10, 2, 10)
     assert [row.config["epochs"] for row in find_runs(tmp_path)] == [10]
-    assert summary(train(tmp_path, "--local_steps", "30", "--rules", "17", name="old"))["epochs"] == 2
 
 
 @pytest.mark.slow

@@ -14,7 +14,7 @@ from tests import ROOT
 def test_models_datasets_and_transforms_work_and_compiled_operators_do_not_pretend():
     code = (
         "import torch\n"
-        "from utils.torchvision_shim import torchvision\n"
+        "from decentralized.utils.torchvision_shim import torchvision\n"
         "import torchvision as plain\n"
         "assert plain is torchvision\n"
         "x = torch.rand(1, 3, 64, 64)\n"

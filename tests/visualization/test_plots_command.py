@@ -13,7 +13,7 @@ from matplotlib.image import imread
 
 from decentralized.utils.stored.run_files import MetricsLog, UsageError
 from decentralized.utils.stored.stage_folders import first_stage, seeds_of, stages_of
-from decentralized.visualization import plot_utils
+from decentralized.visualization import plot_command
 from decentralized.visualization.plots.several_runs import compare_path, seeds_path
 from tests import ROOT
 from tests.visualization.plots.test_plots import metrics_line
@@ -43,7 +43,7 @@ def results(tmp_path, monkeypatch) -> Path:
 
 def command(capsys, *words: object) -> list[str]:
     """The files that the command says it wrote, each a picture."""
-    assert plot_utils.main([str(word) for word in words]) == 0
+    assert plot_command.main([str(word) for word in words]) == 0
     said = capsys.readouterr().out.splitlines()
     for path in said:
         assert imread(path).shape[0] >= 400
@@ -52,7 +52,7 @@ def command(capsys, *words: object) -> list[str]:
 
 def refused(capsys, *words: object) -> str:
     """The one line that it refuses with."""
-    assert plot_utils.main([str(word) for word in words]) == 2
+    assert plot_command.main([str(word) for word in words]) == 2
     said = capsys.readouterr()
     assert not said.out and said.err.startswith("error: ") and said.err.count("\n") == 1
     return said.err
@@ -150,10 +150,10 @@ def test_runs_that_share_only_the_root_need_out():
 
 def test_flags(capsys):
     for argv in [], ["--bogus", "x"]:
-        assert plot_utils.main(argv) == 2
+        assert plot_command.main(argv) == 2
         assert capsys.readouterr().err.count("\n") == 1
     with pytest.raises(SystemExit, match="0"):
-        plot_utils.main(["--help"])
+        plot_command.main(["--help"])
     said = capsys.readouterr()
     assert "examples:" in said.out and "results/compare_A_vs_B.png" in said.out
     assert max(map(len, said.out.splitlines())) <= 120

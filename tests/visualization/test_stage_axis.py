@@ -16,10 +16,14 @@ from decentralized.visualization.drawing.style import draw_mean_curve
 from decentralized.visualization.experiment_figures import draw_experiment
 from decentralized.visualization.plot_utils import TEST_LOSS, Curve, draw_loss_curves, draw_stage_losses
 from decentralized.visualization.plots.pruning_plots import draw_run_comparison, prunings
-from decentralized.visualization.reading.run_names import name_runs
+from decentralized.visualization.reading.run_names import name_rows, read_seeds_row
 from decentralized.visualization.reading.run_records import Records
 from decentralized.visualization.report import write_report
 from tests.command import prune, train
+
+
+def name_runs(stages):
+    return name_rows([read_seeds_row([stage]) for stage in stages])
 
 
 def locate_epoch(axes, epoch):

@@ -14,7 +14,7 @@ from matplotlib.figure import Figure
 from matplotlib.image import imread
 
 from decentralized.utils.stored.run_files import MetricsLog, write_json
-from decentralized.visualization import plot_command, plot_utils, runs
+from decentralized.visualization import plot_command, runs
 from decentralized.visualization.drawing.style import style
 from decentralized.visualization.plots.figures import draw_figures
 from decentralized.visualization.report import write_report
@@ -24,13 +24,15 @@ IF = "stage2_if_0.85"
 PRUNED = "IF (top), 85 % kept"  # its name in a figure
 
 
-def make_stage(run: Path, name: str, start: float, epochs: int = 4, is_finished: bool = True, **config: Any) -> Path:
+def make_stage(
+    run: Path, name: str, start: float, epochs: int = 4, is_finished: bool = True, has_test: bool = True, **config: Any
+) -> Path:
     """Write a stage whose loss falls from ``start`` by 0.25 an epoch."""
     stage = run / name
     for epoch in range(epochs + 1):
         loss = start - 0.25 * epoch
         line = {"round": 6 * epoch, "epoch": epoch, "val_loss": loss + 1, "consensus_val_loss": loss}
-        if config.get("rules", 10) >= 10:
+        if has_test:
             line["consensus_test_loss"] = loss
         MetricsLog(stage / "metrics.jsonl").append(line | {"val_accuracy": 0.5, "bytes": epoch, "virtual_seconds": 1})
     pruning = None if name == "stage1" else {"algorithm": name.split("_")[1], "ratio": 0.85}
@@ -64,7 +66,7 @@ def draw(monkeypatch):
     def run_command(*words: object) -> Figure:
         figures = []
         monkeypatch.setattr(plot_command, "save", lambda figure, path: figures.append(figure) or path)
-        assert plot_utils.main(list(map(str, words))) == 0
+        assert plot_command.main(list(map(str, words))) == 0
         return figures[-1]
 
     return run_command
@@ -115,7 +117,7 @@ def test_both_stages_are_two_means_with_bands_in_a_column(run, draw):
 
 @pytest.mark.pixels
 def test_the_picture_goes_into_the_folder_of_the_run(run, capsys):
-    assert plot_utils.main([str(run), "--loss", "--width", "3.4"]) == 0
+    assert plot_command.main([str(run), "--loss", "--width", "3.4"]) == 0
     assert capsys.readouterr().out == f"{run / 'loss.png'}\n"
     assert imread(run / "loss.png").shape[:2] == (405, 510)
 
@@ -159,8 +161,8 @@ def test_prunings_that_records_do_not_tell_apart_are_numbered(tmp_path, draw):
 
 
 def test_older_runs_show_validation_curves_with_the_final_test_loss(tmp_path, draw, capsys):
-    make_stage(tmp_path, "stage1", 3, rules=9)
-    make_stage(tmp_path, IF, 2, rules=9)
+    make_stage(tmp_path, "stage1", 3, has_test=False)
+    make_stage(tmp_path, IF, 2, has_test=False)
     assert "use --curves validation" in refused(capsys, tmp_path, "--curves", "test")
     figure = draw(tmp_path, "--loss")
     assert figure.axes[0].get_ylabel().startswith("validation loss")

@@ -13,11 +13,12 @@ from decentralized.data.core.transforms import resize
 from decentralized.data.readers.image_files import ORIENTATION, Reading, fitted
 from decentralized.data.tasks.classification import Classification
 from decentralized.data.tasks.regression import Regression
-from decentralized.training import export, predict
+from decentralized.training import export
 from decentralized.training.exporting import onnx_file
 from decentralized.training.exporting.model_notes import describe_image_files, describe_inputs
 from decentralized.training.exporting.onnx_file import open_session
 from decentralized.training.exporting.script_file import has_script, write_script
+from decentralized.training.prediction.classify import say_classes
 from decentralized.training.prediction.trained_model import TrainedModel, open_model
 from tests.command import train
 from tests.training.exporting.consumer import run_consumer
@@ -142,7 +143,7 @@ def exported(tmp_path_factory, files):
 @pytest.mark.parametrize("fit", FITS)
 def test_the_script_prints_what_predict_prints(exported, files, fit, capsys):
     _, _, models, printed = exported
-    predict.say_classes(models[fit], files, models[fit].decode(files), top=1)
+    say_classes(models[fit], files, models[fit].decode(files), top=1)
     expected = [line.split("\t") for line in capsys.readouterr().out.splitlines()]
     result = printed[f"{fit}_predict.py"]
     rows = [line.split("\t") for line in result["out"].splitlines()]

@@ -18,7 +18,7 @@ from filelock import FileLock
 from torch import nn
 
 import decentralized as dl
-from decentralized.data.readers.legacy import encode_columns
+from decentralized.data.readers.feature_table import encode_table
 from decentralized.data.tasks.classification import Classification
 from decentralized.training import export
 from decentralized.training.export import export_model
@@ -186,13 +186,15 @@ def test_the_description_of_a_table_lies_beside_its_model(tmp_path):
 
 
 @pytest.mark.slow
-def test_features_of_tables_and_series_are_named_in_their_order():
+def test_features_of_tables_and_series_are_named_in_their_order(tmp_path):
     columns = [
         {"name": "age", "kind": "number", "missing": True}, {"name": "sex", "kind": "category", "values": ["f", "m"]},
         {"name": "seen", "kind": "date", "order": "ymd", "missing": False},
     ]  # fmt: skip
-    [row] = encode_columns(pd.DataFrame({"age": ["41"], "sex": ["M"], "seen": ["1970-02-03"]}), columns)
-    assert dict(zip(name_features({"kind": "table", "columns": columns}, 7), row, strict=True)) == {
+    (tmp_path / "new.csv").write_text("age,sex,seen\n41,M,1970-02-03\n")
+    reading = {"kind": "table", "columns": columns, "label": "outcome"}
+    row = encode_table(tmp_path / "new.csv", reading)[1].flatten().tolist()
+    assert dict(zip(name_features(reading, 7), row, strict=True)) == {
         "age": 41, "age is missing": 0, "sex = f": 0, "sex = m": 1, "seen: days": 33, "seen: month": 2,
         "seen: weekday": 1,
     }  # fmt: skip

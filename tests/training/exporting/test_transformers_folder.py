@@ -15,6 +15,7 @@ from PIL import Image
 import decentralized as dl
 from decentralized.data.readers.tokens import Tokenizer, rules_of
 from decentralized.data.tasks.task import task_of
+from decentralized.networks import load_model
 from decentralized.networks.lora import add_lora
 from decentralized.training import export
 from decentralized.training.export import export_model
@@ -23,7 +24,7 @@ from decentralized.training.prediction.trained_model import TrainedModel, open_m
 from decentralized.utils.errors import UsageError
 from tests import ROOT, import_beside_torchvision
 from tests.command import read_files, refused
-from tests.networks.test_published_networks import V, add_modules, load, publish
+from tests.networks.test_published_networks import V, add_modules, publish
 from tests.training.exporting.consumer import run_consumer
 
 CONSUMER = """
@@ -72,20 +73,21 @@ VALUES = {"kind": "regression", "names": ["price"], "mean_C": [300.0], "std_C": 
 LANGUAGE = {"kind": "language", "vocabulary": V, "bytes_a_token": 4.0}
 FINDINGS = CLASSES | {"kind": "multilabel"}
 FITTED = {"kind": "images", "size": 12, "ground": 255}
-CASES = {  # network, task, shape, rules, reading of images
-    "pooled": ("bert", CLASSES, (6,), 8, None),
-    "sentences": ("roberta", VALUES, (6,), 8, None),
-    "t5": ("t5", CLASSES, (6,), 8, None),
-    "tuned": ("tuned", FINDINGS, (6,), 8, None),
-    "decoder": ("tuned_gpt2", CLASSES, (6,), 8, None),
-    "gpt2": ("gpt2", LANGUAGE, (6,), 8, None),
-    "llama": ("llama", LANGUAGE, (6,), 8, None),
-    "older_gpt2": ("gpt2", LANGUAGE, (6,), 7, None),
-    "vit": ("vit", CLASSES, (3, 16, 16), 8, FITTED | {"size": 16, "fit": "stretch"}),
-    "dinov2": ("dinov2", VALUES, (3, 12, 12), 8, FITTED | {"fit": "crop"}),
-    "grey": ("resnet", CLASSES, (1, 12, 12), 8, FITTED | {"fit": "pad", "levels": [100, 4000]}),
-    "older_vit": ("vit", CLASSES, (1, 12, 12), 7, FITTED | {"fit": "stretch"}),
-    "timm": ("timm", CLASSES, (3, 12, 12), 8, FITTED | {"fit": "stretch"}),
+LIBRARY_HEADS = {"older_gpt2": "language", "older_vit": "images"}  # as models up to format 7 are opened
+CASES = {  # network, task, shape, reading of images
+    "pooled": ("bert", CLASSES, (6,), None),
+    "sentences": ("roberta", VALUES, (6,), None),
+    "t5": ("t5", CLASSES, (6,), None),
+    "tuned": ("tuned", FINDINGS, (6,), None),
+    "decoder": ("tuned_gpt2", CLASSES, (6,), None),
+    "gpt2": ("gpt2", LANGUAGE, (6,), None),
+    "llama": ("llama", LANGUAGE, (6,), None),
+    "older_gpt2": ("gpt2", LANGUAGE, (6,), None),
+    "vit": ("vit", CLASSES, (3, 16, 16), FITTED | {"size": 16, "fit": "stretch"}),
+    "dinov2": ("dinov2", VALUES, (3, 12, 12), FITTED | {"fit": "crop"}),
+    "grey": ("resnet", CLASSES, (1, 12, 12), FITTED | {"fit": "pad", "levels": [100, 4000]}),
+    "older_vit": ("vit", CLASSES, (1, 12, 12), FITTED | {"fit": "stretch"}),
+    "timm": ("timm", CLASSES, (3, 12, 12), FITTED | {"fit": "stretch"}),
 }
 ADAPTERS = [f"{name}-adapter" for name in ("pooled", "tuned", "gpt2", "llama", "dinov2", "released")]
 NAMES = [*CASES, "trained", "released", *ADAPTERS]
@@ -93,7 +95,7 @@ NAMES = [*CASES, "trained", "released", *ADAPTERS]
 
 def make_trained(source, name):
     """Return one of the CASES with weights as after a training, and delete its source."""
-    network, task, shape, rules, reading = CASES[name]
+    network, task, shape, reading = CASES[name]
     if network == "timm":
         transformers = import_beside_torchvision("transformers")
         config = transformers.TimmWrapperConfig.from_dict({"architecture": "test_resnet", "num_classes": 2})
@@ -104,7 +106,8 @@ def make_trained(source, name):
         publish(source, network)
     if name == "sentences":
         add_modules(source, {"pooling_mode_cls_token": True}, "Dense", "Normalize")
-    model = load(source, task_of(task).num_outputs, shape, rules=rules)
+    sizes = {"vocabulary": V} | ({"library_head": LIBRARY_HEADS[name]} if name in LIBRARY_HEADS else {})
+    model = load_model(f"hf:{source}", task_of(task).num_outputs, shape, True, 0, sizes).eval()
     if network not in ("resnet", "timm"):
         add_lora(model, 2, seed=0)
     for parameter in model.parameters():

@@ -99,7 +99,7 @@ def test_two_kept_models_judge_photographs(photos, tmp_path):
 
 @pytest.mark.slow
 @pytest.mark.filterwarnings("ignore:.*keeps random weights")
-@pytest.mark.parametrize("flags", ["--rules 16", "--image_size 8", "--trainable head"])
+@pytest.mark.parametrize("flags", ["--image_size 8", "--trainable head"])
 def test_other_runs_keep_their_check(photos, tmp_path, flags):
     run = open_run(tmp_path, *photos, *flags.split())
     assert not prepare_check(run).is_brief and choose_judging_rounds(run) == choose_rounds(run.summary["rounds"])

@@ -89,12 +89,8 @@ def test_a_checked_sample_is_corrected_without_its_own_pair(monkeypatch):
 def test_classes_that_take_turns_do_not_fill_the_folds():
     labels = torch.arange(100) % 5
     features = torch.randn(100, 5, generator=torch.Generator().manual_seed(0)) + 4 * torch.eye(5)[labels]
-
-    def measure_accuracy(seed):
-        refit = refit_last_layer(torch.zeros(5, 6), features, labels, seed=seed)
-        return (refit.held_out_vC.argmax(1) == labels).float().mean()
-
-    assert measure_accuracy(0) > 0.95 and measure_accuracy(None) < 0.5
+    refit = refit_last_layer(torch.zeros(5, 6), features, labels)
+    assert (refit.held_out_vC.argmax(1) == labels).float().mean() > 0.95
 
 
 @pytest.mark.parametrize("has_pairs", [True, False])

@@ -40,7 +40,6 @@ def test_a_skipped_class_is_spared_and_a_fallback_is_refuted(as_cheap_label, is_
     cheap, checked = repeat_classes(300, 300, 300), repeat_classes(60, 60)
     cheap_of_checked = checked.masked_fill(torch.arange(120) < as_cheap_label, 2)
     assert torch.equal(find_unjudged(cheap, checked, cheap_of_checked), (cheap == 2) & is_spared)
-    assert not find_unjudged(cheap, checked, cheap_of_checked, may_be_skipped=False).any()
 
 
 def test_only_samples_of_another_kind_are_strays():
@@ -100,7 +99,7 @@ def test_picked_rows_get_no_verdict_and_spoil_no_labels(choose, is_picked, tmp_p
 
 def test_a_pruning_gets_no_verdict_from_picked_rows(tmp_path, capsys):
     flags, _ = write_rare_class(tmp_path, lambda table: table.nsmallest(240, "fit"))
-    prune(tmp_path, *flags, "--pruning_algorithm", "random", "--train_ratio", 0.5, "--rules", 16)
+    prune(tmp_path, *flags, "--pruning_algorithm", "random", "--train_ratio", 0.5)
     assert "no verdict, because the checked samples" in capsys.readouterr().out
 
 

@@ -37,7 +37,7 @@ def test_a_later_pruning_keeps_the_labels_of_the_judge(tmp_path, monkeypatch, ca
 def test_the_labels_of_a_judge_of_an_older_version_are_kept_too(tmp_path, monkeypatch):
     with monkeypatch.context() as patch:
         patch.setattr("decentralized.pruning.outputs.removal_reasons.keep_judged_labels", lambda run, record: None)
-        run, _ = judge_run(tmp_path, monkeypatch, "--rules", 16)
+        run, _ = judge_run(tmp_path, monkeypatch)
     assert check_labels.main([run, "--no-plots"]) == 0
     assert count_wrong_labels(run, "cleaned_by_made-up.csv") == 0 < count_wrong_labels(run)
 

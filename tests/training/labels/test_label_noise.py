@@ -165,13 +165,14 @@ def test_a_worker_that_holds_a_rare_label_does_not_raise_the_estimate():
 @pytest.mark.ci_every(3)
 @pytest.mark.slow
 @pytest.mark.parametrize("mistakes", ["none", "random", "pairs"])
-def test_the_quick_calibration_of_many_classes_agrees_with_the_thorough_one(mistakes):
+def test_the_quick_calibration_of_many_classes_agrees_with_the_thorough_one(mistakes, monkeypatch):
     generator, outputs, true_m = draw_outputs(0, m=1200, C=60, lead=4.5)
     other_m = {"none": true_m, "random": generator.integers(60, size=1200), "pairs": true_m ^ 1}[mistakes]
     labels_m = np.where(generator.random(1200) < 0.15, other_m, true_m)
     zeros_m = np.zeros(1200, int)
     quick = judge(outputs, labels_m)
-    thorough = judge_classes(outputs, labels_m, zeros_m > 0, zeros_m, has_quick_calibration=False)
+    monkeypatch.setattr("decentralized.training.labels.label_noise.MANY_CLASSES", 60)
+    thorough = judge_classes(outputs, labels_m, zeros_m > 0, zeros_m)
     assert 0 < np.abs(quick.expected_m - thorough.expected_m).mean() < 0.005
     assert (quick.suggested_m == thorough.suggested_m).mean() > 0.99
 

@@ -115,9 +115,6 @@ def test_the_same_image_in_two_classes_comes_first(tmp_path):
     is_sound_m = (check.worker_m >= 0) & ~check.judgement.is_wrong_m
     assert select_samples(check, check.trust_m).tolist() == sorted(check.ids_m[is_sound_m])
 
-    older = check_labels(open_run(fit(tmp_path, str(tmp_path / "images"), rules=8, run_name="older").stage))
-    assert not older.conflicts and not older.judgement.batches
-
 
 @pytest.mark.slow
 def test_equal_images_with_different_values_come_first_without_a_suggestion(tmp_path):
@@ -134,10 +131,7 @@ def test_equal_rows_with_different_outcomes_are_judged_as_any_rows(tmp_path):
     rows = generator.integers(2, size=(300, 2)).astype("float32")
     outcomes = (generator.random(300) < 0.35 + 0.3 * rows[:, 0]).astype(int)
     run = fit(tmp_path, (rows, outcomes), epochs=5, workers=2)
-    older = fit(tmp_path, (rows, outcomes), epochs=5, workers=2, rules=8, run_name="older")
-    newer = fit(tmp_path, (rows, outcomes), epochs=5, workers=2, rules=12, run_name="newer")  # the same single fit
     assert not check_labels(open_run(run.stage)).conflicts
-    assert newer.check_labels(quiet=True).equals(older.check_labels(quiet=True))
 
 
 def test_equal_samples_get_the_class_with_the_most_votes():
@@ -184,21 +178,18 @@ def test_a_copy_does_not_vouch_for_its_twin_in_ridge(noise, tmp_path):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("rules", [16, 17])
-def test_ridge_leaves_a_picture_out_with_all_its_copies(tmp_path, rules):
+def test_ridge_leaves_a_picture_out_with_all_its_copies(tmp_path):
     """So many copies have too little leverage each to be found by their features."""
     places = np.r_[:300, [5] * 40]
     data = DIGITS.images[places, None].astype("uint8"), DIGITS.target[places]
-    run = fit(tmp_path, data, protocol="ridge", rules=rules)
+    run = fit(tmp_path, data, protocol="ridge")
     job = open_run(run.stage).job
     plain = [samples.plain(ids) for samples, ids in model_outputs.list_parts(job)]
     features_mF, labels_m = (torch.cat(parts) for parts in zip(*plain, strict=True))
     is_copy_m = torch.from_numpy(model_outputs.read_copy_groups(job, is_exact=True) >= 0)
     assert is_copy_m.sum() == 41
-    weight_m = torch.ones(340).double()
-    if rules == 17:  # the copies count like one picture
-        features_mF, weight_m = merge_frames(job, weight_m)
-        assert weight_m[is_copy_m].sum() == pytest.approx(1)
+    features_mF, weight_m = merge_frames(job, torch.ones(340).double())
+    assert weight_m[is_copy_m].sum() == pytest.approx(1)  # the copies count like one picture
     features_mF, targets_mC = features_mF.double(), torch.eye(10)[labels_m].double()
 
     sums = Sums.of_samples(features_mF, targets_mC, weight_m)

@@ -50,8 +50,8 @@ def photos(tmp_path_factory):
 
 
 @pytest.mark.slow
-def test_it_judges_a_finished_run_of_the_last_release_beside_its_own_check(judge, photos, tmp_path, capsys):
-    stage = train(tmp_path, *photos, "--rules", 15)
+def test_it_judges_a_finished_run_beside_its_own_check(judge, photos, tmp_path, capsys):
+    stage = train(tmp_path, *photos)
     run, before = stage.parent, read_files(stage)
     words = ["--stage1_dir", run, "--no-plots", "--quiet", "--no-control"]
     judged = ["--check_with", judge, "--checked_labels", "val"]

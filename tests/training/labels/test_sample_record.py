@@ -1,8 +1,7 @@
-"""One record serves all commands: it is computed once, older caches fill it, and all counts agree."""
+"""One record serves all commands: it is computed once, and all counts agree."""
 
 import dataclasses
 import re
-import shutil
 from unittest.mock import Mock
 
 import numpy as np
@@ -11,29 +10,18 @@ import pytest
 
 from decentralized import main_pruned
 from decentralized.attribution import harm
-from decentralized.pruning.outputs.removal_reasons import publish_pruned_data
-from decentralized.pruning.outputs.score_table import write_score_table
 from decentralized.training.labels import model_outputs, record_store
 from decentralized.training.labels.label_check import check_labels
 from decentralized.training.labels.misfiled_batches import Batch
-from decentralized.training.labels.pruning_doubts import load_doubts
 from decentralized.training.labels.record_store import load_record, read_record
-from decentralized.training.labels.returned.given_back import (
-    UserData,
-    give_data_back,
-    list_cleaned_rows,
-    list_sheet_rows,
-)
+from decentralized.training.labels.returned.given_back import UserData, tabulate_sheet, write_user_files
 from decentralized.training.labels.sample_record import TEST, Rule
-from decentralized.training.labels.suggested_labels import list_suggestions
 from decentralized.training.scoring.stage1 import open_stage1
 from decentralized.utils import influence
 from decentralized.utils.config.parser import make_config
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.registry import get_selection_entry
-from decentralized.utils.stored.tensor_files import read_tensors
 from decentralized.visualization.report import write_report
-from tests import ROOT
 from tests.command import prune
 from tests.data.checked.cheap_tables import FLAGS, NAMES, check_rows, make_animals
 
@@ -112,28 +100,9 @@ def test_the_stored_record_is_the_computed_one_and_a_damaged_one_is_replaced(run
 
     np.testing.assert_equal(stored.margin_n[run.job.train_ids], check.margin_m[check.is_train_m])  # no test sample's
 
-    give_data_back(run.job, tmp_path, list_suggestions(check))  # as a released program does
-    assert pd.read_csv("cleaned.csv").is_called_wrong.sum() == judgement.is_wrong_m.sum()
-    arguments = UserData(run.job), list_suggestions(check)
-    assert next(list_cleaned_rows(*arguments, None)) == list(pd.read_csv("cleaned.csv"))
-    assert list_sheet_rows(*arguments)[0][:2] == ["source", "checked"]
-
-
-@pytest.mark.slow
-@pytest.mark.filterwarnings("ignore:only .* validation samples")
-@pytest.mark.parametrize("name", ["aee58c9/auto", "28be60f/checked", "c759a81/groups"])
-def test_the_caches_of_a_released_run_give_its_files_again(name, tmp_path, monkeypatch):
-    monkeypatch.chdir(ROOT)
-    monkeypatch.setattr(model_outputs, "collect_outputs", None)
-    stored = ROOT / "tests/released" / name
-    folder = shutil.copytree(stored, tmp_path / "run", ignore=shutil.ignore_patterns("cleaned.csv", "scores.csv"))
-    stage1 = open_run(folder)
-    doubts, ids = load_doubts(stage1), stage1.job.train_ids
-    for field, values in read_tensors(next(stored.glob("influence/doubts-*"))).items():
-        np.testing.assert_array_equal(getattr(doubts, field)[ids], values[ids], field)
-    assert pd.read_csv(write_score_table(stage1)).equals(pd.read_csv(stored / "scores.csv"))
-    if publish_pruned_data(stage1):
-        assert pd.read_csv(folder / "cleaned.csv").equals(pd.read_csv(stored / "cleaned.csv"))
+    write_user_files(stored)
+    assert pd.read_csv("run/cleaned.csv").is_called_wrong.sum() == judgement.is_wrong_m.sum()
+    assert tabulate_sheet(UserData(run.job), stored)[0][:2] == ["source", "checked"]
 
 
 @pytest.mark.slow

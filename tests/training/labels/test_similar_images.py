@@ -64,15 +64,14 @@ def test_equal_features_form_no_group_of_all():
 
 
 @pytest.mark.fast_cases(2)
-@pytest.mark.parametrize("flags", [(), ("--checked_labels", "val"), ("--rules", 16)])
+@pytest.mark.parametrize("flags", [(), ("--checked_labels", "val")])
 def test_the_judge_corrects_whole_bursts(flags, tmp_path, monkeypatch, capsys):
     use_made_up_judge(monkeypatch)
     run = train(tmp_path, *write_scenes(tmp_path / "bursts", frames=4), *flags).parent
     assert check_labels.main([run, *JUDGE, "--no-plots"]) == 0
-    is_older = "--rules" in flags
-    assert count_wrong_labels(run) > 24 if is_older else count_wrong_labels(run) == 0
+    assert count_wrong_labels(run) == 0
     output = capsys.readouterr().out
-    assert "too good for new scenes" not in output and ("older format" in output) == is_older
+    assert "too good for new scenes" not in output
 
 
 @pytest.mark.parametrize("part, checks", [("test", ()), ("val", ("--checked_labels", "val"))])

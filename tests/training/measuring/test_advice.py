@@ -3,7 +3,6 @@
 import numpy as np
 import pandas as pd
 import pytest
-import torch
 from sklearn.impute import SimpleImputer
 from sklearn.linear_model import LogisticRegression
 from sklearn.metrics import balanced_accuracy_score
@@ -11,12 +10,10 @@ from sklearn.pipeline import make_pipeline
 from sklearn.preprocessing import StandardScaler
 
 from decentralized import main, main_pruned
-from decentralized.data.dataset_loader import load_dataset
 from decentralized.training.measuring.final_result import measure_balanced_lead
 from decentralized.training.measuring.simple_models import fit_model, score_balanced_accuracy
 from decentralized.utils.stored.run_files import read_summary
 from tests.command import arguments, refused
-from tests.training.measuring.test_simple_models import score_simple_models
 
 DIVERGING = ("--lr", "1e14", "--epochs", "6")
 
@@ -83,9 +80,3 @@ def test_a_balanced_run_is_compared_with_balanced_models(tmp_path, capsys):
     linear = summary["simple_models"]["logistic regression"]
     assert 0.65 < linear < 0.9  # without weights it finds hardly any faulty part
     assert summary["leads"]["logistic regression"][0] == pytest.approx(summary["test_balanced_accuracy"] - linear)
-
-    assert main.main([*flags, "--run_name", "old", "--rules", 8]) == 0
-    old = read_summary(tmp_path / "old" / "stage1")
-    data = load_dataset("table", table, rules=8)
-    unweighted = score_simple_models(data, torch.arange(len(data.targets_n)))
-    assert "compared_by" not in old and old["simple_models"] == pytest.approx(unweighted, abs=0.02)

@@ -53,11 +53,6 @@ def test_a_run_ends_at_its_best_round(tmp_path, capsys, best, patience, trained)
     assert f"the best after {BEST} of {trained} rounds" in capsys.readouterr().out
 
 
-def test_a_run_of_format_3_ends_at_its_last_round(tmp_path):
-    run_dir = train(tmp_path, *FLAGS, "--patience", "3", "--rules", "3")
-    assert summary(run_dir)["rounds"] == checkpoint.latest(run_dir / "checkpoints").round == 16
-
-
 @pytest.mark.slow
 @pytest.mark.parametrize("count", [BEST + 1, ALL])
 def test_the_best_state_survives_a_kill(tmp_path, whole, count):

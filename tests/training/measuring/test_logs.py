@@ -70,7 +70,7 @@ def killed_and_resumed(folder: Path, monkeypatch, *words: str) -> Path:
 @pytest.mark.slow
 def test_after_a_kill_no_round_is_told_twice(tmp_path, monkeypatch):
     """The events of rounds after the checkpoint are purged when the run goes on."""
-    run_dir = killed_and_resumed(tmp_path, monkeypatch, "--tensorboard")
+    run_dir = killed_and_resumed(tmp_path, monkeypatch, "--log", "tensorboard")
     steps = [event.step for event in events_of(run_dir).Scalars("val_loss")]
     assert steps == [line["round"] for line in lines_of(run_dir)]
 

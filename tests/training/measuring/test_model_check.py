@@ -185,12 +185,13 @@ def test_arrays_are_resized_as_in_the_run(tmp_path, fit, scale):
     assert len(run.explain(X[0])) == 10
 
 
-def test_an_older_model_file_takes_the_image_size_from_its_run(tmp_path):
+def test_an_older_model_file_takes_the_image_size_from_its_run(tmp_path, monkeypatch):
     path = train(tmp_path, "--image_size", 12) / "model.safetensors"
     images = torch.arange(128, dtype=torch.uint8).view(2, 1, 8, 8)
     expected = open_model(path).outputs(images)
     state, metadata = read_model_file(path)
     del metadata["reading"]["size"]
+    monkeypatch.setattr("decentralized.networks.model_files.FORMAT", 7)
     write_model_file(path, state, metadata)
     assert torch.equal(open_model(path).outputs(images), expected)
 

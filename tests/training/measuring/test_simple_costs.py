@@ -1,6 +1,5 @@
 """Simple models that would take long beside the training are left out, until --all_simple_models asks for them."""
 
-import math
 import re
 from types import SimpleNamespace
 
@@ -17,7 +16,6 @@ from decentralized.training.measuring import simple_costs, simple_models
 from decentralized.training.measuring.simple_models import Variant, choose_affordable_models, list_variants
 from decentralized.training.runner import summarize_seeds
 from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.formats import FORMAT, Rules
 from decentralized.utils.stored.run_files import read_summary
 from decentralized.utils.stored.run_result import Metric, Result
 from decentralized.utils.stored.sentences import compare_forecasts
@@ -85,15 +83,13 @@ def test_the_budget_is_for_all_models_with_all_their_variants():
 
 
 def test_a_long_training_affords_more():
-    def choose(epochs, rules=FORMAT, patience=0):
+    def choose(epochs, patience=0):
         config = SimpleNamespace(all_simple_models=False, patience=patience)
-        execution = SimpleNamespace(rules=Rules(rules))
-        job = SimpleNamespace(config=config, execution=execution, train_ids=range(4480), sample_products=82_506)
+        job = SimpleNamespace(config=config, train_ids=range(4480), sample_products=82_506)
         return simple_costs.choose_budget(job, RunFolder("stage1"), epochs)
 
     assert choose(1) == choose(1000, patience=3) == 10
     assert choose(1000) == pytest.approx(1000 * 4480 * simple_costs.estimate_training_sample(82_506) / 2)
-    assert choose(1, Rules.before("has_affordable_simple_models")) == math.inf
 
 
 def test_a_model_does_not_beat_all_if_one_is_left_out():

@@ -81,7 +81,6 @@ def test_the_files_are_private_and_the_common_model_holds_nothing_of_them(run, t
     assert RunFolder(without.stage).model_path.read_bytes() == stage.model_path.read_bytes()
     with pytest.raises(UsageError, match="there are no personal models"):
         without.predict(read_new_rows("south")[0], owner="south")
-    assert not RunFolder(train(tmp_path / "old", rules=8).stage).personal_path.exists()
 
 
 def test_commands_answer_as_the_run_does(run, tmp_path, capsys):

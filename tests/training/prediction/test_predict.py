@@ -15,9 +15,9 @@ import torch
 from PIL import Image
 
 from decentralized.data.dataset_loader import load_dataset
-from decentralized.networks import load_model, model_metadata, save_model
+from decentralized.networks import load_model, save_model
 from decentralized.training import predict
-from decentralized.training.prediction.trained_model import open_model
+from decentralized.training.prediction.trained_model import TrainedModel, open_model
 from decentralized.utils.errors import UsageError
 from tests import ROOT
 from tests.command import refused, summary, train
@@ -66,12 +66,16 @@ def test_pictures_are_named(tmp_path, capsys):
     assert torch.equal(model.probabilities(model.decode(save_pictures(tmp_path / "coloured", coloured))), expected)
 
 
+def describe_mlp(shape):
+    return {"model": "mlp", "num_outputs": 2, "input_shape": list(shape)}
+
+
 def test_grey_pictures_for_a_model_of_colours_and_the_other_way_round(tmp_path):
-    def saved(channels: int, size: tuple[int, int]) -> predict.TrainedModel:
+    def saved(channels: int, size: tuple[int, int]) -> TrainedModel:
         shape = (channels, *size)
         notes = {"mean": [0.5] * channels, "std": [0.25] * channels, "class_names": ["a", "b"]}
         path = tmp_path / f"{channels}-{size}.safetensors"
-        save_model(load_model("mlp", 2, shape).state_dict(), path, model_metadata("mlp", 2, shape, **notes))
+        save_model(load_model("mlp", 2, shape).state_dict(), path, describe_mlp(shape) | notes)
         return open_model(path)
 
     draw = np.random.default_rng(0)
@@ -96,11 +100,11 @@ def test_what_cannot_be_applied_is_refused(tmp_path, capsys):
     state = load_model("mlp", 2, shape).state_dict()
     good = {"mean": [0.5], "std": [0.25], "class_names": ["a", "b"]}
     for odd in ({"mean": None}, {"std": [0.0]}, {"mean": [0.1, 0.2]}, {"class_names": ["a"]}, {"std": "x"}):
-        save_model(state, path, model_metadata("mlp", 2, shape, **(good | odd)))
-        assert "train it again" in refused(capsys, predict.main([str(path), str(picture)]))
-    safetensors.torch.save_file(state, path, {"network": json.dumps(model_metadata("mlp", 2, shape))})
-    assert "train it again" in refused(capsys, predict.main([str(path), str(picture)]))
-    save_model(state, path, model_metadata("mlp", 2, shape, **good))
+        save_model(state, path, describe_mlp(shape) | good | odd)
+        assert "normalization" in refused(capsys, predict.main([str(path), str(picture)]))
+    safetensors.torch.save_file(state, path, {"network": json.dumps(describe_mlp(shape))})
+    assert "normalization" in refused(capsys, predict.main([str(path), str(picture)]))
+    save_model(state, path, describe_mlp(shape) | good)
     assert "does not exist" in refused(capsys, predict.main([str(path), str(tmp_path / "missing.png")]))
     (tmp_path / "empty").mkdir()
     assert "contains no images" in refused(capsys, predict.main([str(path), str(tmp_path / "empty")]))

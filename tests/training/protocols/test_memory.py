@@ -31,7 +31,7 @@ MOST = {  # the settings with which a protocol holds most
     "fedprox": dict(server_momentum=0.5),
 }
 
-FREE_MEMORY = "training.core.free_memory.free_memory"
+FREE_MEMORY = "decentralized.training.core.free_memory.free_memory"
 
 
 class Held(TorchDispatchMode):

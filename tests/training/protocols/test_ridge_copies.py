@@ -10,8 +10,7 @@ from sklearn.datasets import load_digits
 
 import decentralized as dl
 from decentralized.peers.learning.team_ridge import sum_shard
-from decentralized.training.protocols import legacy
-from decentralized.training.protocols.ridge import Ridge, Sums, solve_ridge, standardize_sums
+from decentralized.training.protocols.ridge import Ridge, Sums, solve_ridge
 from decentralized.training.protocols.ridge_penalty import choose_penalty
 from tests.peers.teams import SmallTeam
 
@@ -42,8 +41,8 @@ def choose_for_classes(of_features, of_targets):
     return choose_penalty(of_features, of_targets, has_classes=True)
 
 
-def measure_accuracy(features_nF, labels_n, rule=choose_for_classes):
-    solution = solve_ridge(sum_samples(features_nF, np.eye(4)[labels_n]), 1, penalty_rule=rule)
+def measure_accuracy(features_nF, labels_n):
+    solution = solve_ridge(sum_samples(features_nF, np.eye(4)[labels_n]), 1, penalty_rule=choose_for_classes)
     test_features, test_labels = draw_classes(2000, seed=7)
     outputs = test_features @ solution.weight_CF.numpy().T + solution.bias_C.numpy()
     return (outputs.argmax(1) == test_labels).mean()
@@ -67,13 +66,6 @@ def test_all_samples_may_have_copies(n, repeats, noise):
     clean = draw_classes(n)
     copied = add_copies(*clean, repeats * n, noise)
     assert measure_accuracy(*copied) > measure_accuracy(*clean) - 0.02
-    assert measure_accuracy(*copied, legacy.choose_penalty) < measure_accuracy(*clean) - 0.1
-
-
-@pytest.mark.parametrize("n", [40, 100, 200, 400])
-def test_clean_data_are_as_accurate_as_by_the_older_rule(n):
-    clean = draw_classes(n)
-    assert measure_accuracy(*clean) > measure_accuracy(*clean, legacy.choose_penalty) - 0.01
 
 
 @pytest.mark.parametrize(("count", "noise"), [(2, 0.0), (2, 0.02), (90, 0.0)])
@@ -84,7 +76,6 @@ def test_a_regression_keeps_its_penalty(count, noise):
     copied_nF, _ = add_copies(features_nF, labels_n, count, noise)
     copied = sum_samples(copied_nF, np.concatenate([values_n1, values_n1[:count]]))
     assert clean / 2 < solve_ridge(copied, 1).penalty < 2 * clean
-    assert legacy.choose_penalty(*standardize_sums(copied, 1)) < clean / 100
 
 
 def test_values_without_noise_are_fitted_although_features_depend_on_each_other():
@@ -101,21 +92,19 @@ def test_very_few_samples_get_a_solution(n):
 
 
 @pytest.mark.slow
-def test_a_run_survives_copies_and_older_rules_keep_their_penalty(tmp_path):
+def test_a_run_survives_copies(tmp_path):
     pixels, labels = load_digits(return_X_y=True)
     features = np.tanh((pixels / 8 - 1) @ np.random.default_rng(0).normal(size=(64, 256)) / 4).astype("float32")
 
-    def train(places, **flags):
+    def train(places):
         data = features[places], labels[places], features[800:], labels[800:]
-        flags |= dict(protocol="ridge", workers=4, val_fraction=0.02, results_dir=tmp_path, quiet=True)
+        flags = dict(protocol="ridge", workers=4, val_fraction=0.02, results_dir=tmp_path, quiet=True)
         return dl.train(data, torch.nn.Linear(256, 10), **flags).summary
 
     with_copies = np.concatenate([np.arange(250), np.arange(5)])
     clean = train(np.arange(250))
     copied = train(with_copies)
-    older = train(with_copies, rules=8)
     assert copied["test_accuracy"] > clean["test_accuracy"] - 0.01 and copied["test_loss"] < 1.2 * clean["test_loss"]
-    assert older["penalties"][0] < 1e-4 and older["test_accuracy"] < clean["test_accuracy"] - 0.1
 
 
 @pytest.mark.slow
@@ -131,8 +120,7 @@ def test_real_owners_may_hold_the_same_samples(tmp_path):
 
     job = simulated.job
     sums_S = sum_shard(job, job.train_ids)
-    sums = Sums.from_vector(sums_S, job.samples.shape[0] + 1, 4)
     _, penalty = Ridge().solve_layer(job, sums_S / 3, None)
-    assert legacy.choose_penalty(*standardize_sums(sums, 1)) < 1e-4 and penalty > 0.01
+    assert penalty > 0.01
     expected_D = Ridge().solve_together(job, job.shards)
     assert torch.allclose(owners[0].fleet.rows_RD[0], expected_D, atol=1e-4)

@@ -19,7 +19,7 @@ def test_the_scale_is_near_the_best(shares, noise, wrong):
     labels_n = torch.where(torch.rand(2000) < wrong, torch.randint(C, (2000,)), labels_n)
     solution = solve_ridge(Sums.of_samples(features_nF[:600], one_hot(labels_n[:600]).double(), torch.ones(600)), 1)
     outputs_mC = features_nF[600:] @ solution.weight_CF.T + solution.bias_C
-    scales = [choose_scale(solution, 9), choose_scale(solution), *torch.logspace(0, 2, 30)]
-    old, new, *others = (cross_entropy(scale * outputs_mC, labels_n[600:]) for scale in scales)
-    print(f"format 9: {old:.2f}, today: {new:.2f}, best: {min(others):.2f}")
-    assert new < 1.2 * min(others)
+    scales = [choose_scale(solution), *torch.logspace(0, 2, 30)]
+    loss, *others = (cross_entropy(scale * outputs_mC, labels_n[600:]) for scale in scales)
+    print(f"loss: {loss:.2f}, best: {min(others):.2f}")
+    assert loss < 1.2 * min(others)

@@ -26,7 +26,8 @@ def blank(path, options):
 def share(monkeypatch, **settings) -> float:
     """The probability of class 1 that the run ends with."""
     monkeypatch.setitem(DATASETS, "blank", blank)
-    monkeypatch.setattr("training.core.data_split.check_inputs_differ", lambda *_: None)  # which refuses blank pictures
+    # That check refuses blank pictures.
+    monkeypatch.setattr("decentralized.training.core.data_split.check_inputs_differ", lambda *_: None)
     monkeypatch.setitem(NETWORKS, "bias", lambda classes, shape: nn.Sequential(nn.Flatten(), nn.Linear(64, classes)))
     plain = dict(momentum=0.0, wd=0.0, batch_size=90, lr=1.0, epochs=60, scheduler="constant", max_train=None)
     job = digits_job(dataset_name="blank", model="bias", partition="natural", num_workers=2, **(plain | settings))
@@ -51,16 +52,3 @@ def share(monkeypatch, **settings) -> float:
 def test_the_loss_that_is_minimized_is_weighed_as_models_are(monkeypatch, protocol, weights, settings):
     found = share(monkeypatch, protocol=protocol, server_weights=weights, **settings)
     assert found == pytest.approx(BY_SAMPLES if weights == "samples" else BY_WORKERS, abs=5e-4)
-
-
-@pytest.mark.slow
-def test_scaffold_of_older_rules_weighs_workers_alike(monkeypatch):
-    """The norms are those of commit 4877c18."""
-    assert share(monkeypatch, protocol="scaffold", rules=2) == pytest.approx(BY_WORKERS, abs=5e-4)
-    job = digits_job(protocol="scaffold", partition="sizes", sizes=(1, 2, 3, 4, 5, 6, 7, 8), fraction_fit=0.5, epochs=2,
-                     rules=2)  # fmt: skip
-    fleet = job.make_fleet()
-    for _ in load_protocol("scaffold").run(fleet, job):
-        pass
-    norms = [matrix[0].norm().item() for matrix in (fleet.rows_RD, fleet.extra["common"])]
-    assert norms == pytest.approx([5.063575691557396, 0.6590424248348317], rel=1e-5)

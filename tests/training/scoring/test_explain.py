@@ -11,9 +11,9 @@ from torch import nn
 from decentralized import main_pruned
 from decentralized.attribution.cascade import differentiate_run
 from decentralized.attribution.method import score_samples
-from decentralized.training.scoring.audit import score_test_samples
 from decentralized.training.scoring.explain import spread_over_classes
 from decentralized.training.scoring.method_limits import select_options
+from decentralized.training.scoring.query_scores import score_predictions, select_test_samples
 from decentralized.training.scoring.retrain import train_replicas
 from decentralized.training.scoring.stage1 import open_stage1
 from decentralized.utils.config.parser import parse
@@ -73,6 +73,10 @@ def test_networks_that_cannot_be_batched_have_gradients_of_samples(monkeypatch):
     loss, gradient_1D = run.derivatives.validation_gradient(row_1D, samples, QUERIES)
     torch.testing.assert_close(gradient_QD.mean(0), gradient_1D[0])
     torch.testing.assert_close(losses_Q.mean(), loss.mean())
+
+
+def score_test_samples(stage1, method, ids_Q):
+    return score_predictions(stage1, method, select_test_samples(stage1.job, ids_Q.tolist()))
 
 
 @pytest.mark.slow
@@ -172,6 +176,6 @@ def test_a_missing_file_is_said_before_anything_is_trained(tmp_path, capsys):
 @pytest.mark.slow
 @pytest.mark.parametrize("asked,warned", [(["--explain", "3"], False), (["--edges"], True)])
 def test_few_validation_samples_matter_where_they_judge(folder, capsys, monkeypatch, asked, warned):
-    monkeypatch.setattr("training.scoring.stage1.FEW_VALIDATION_SAMPLES", 10**6)
+    monkeypatch.setattr("decentralized.training.scoring.stage1.FEW_VALIDATION_SAMPLES", 10**6)
     assert main_pruned.main(arguments(folder, *asked)) == 0
     assert ("scores overfit them" in capsys.readouterr().err) == warned

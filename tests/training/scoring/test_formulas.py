@@ -17,7 +17,7 @@ from decentralized.utils.process import progress
 from decentralized.utils.statistics import spearman
 from decentralized.utils.stored.run_files import write_json
 from decentralized.utils.stored.score_files import read_scores
-from tests.command import arguments, load, prune, train
+from tests.command import arguments, load, prune
 
 SQUEEZENET = "--dataset_name cifar10 --max_train 15000 --val_fraction 0.01 --model squeezenet_bn"
 DICE = "--pruning_algorithm", "dice"
@@ -54,7 +54,6 @@ def has_centred_scores(run):
         ("--model mlp --epochs 8 --momentum 0.5", 1294, "published"),
         ("--model mlp --epochs 10 --optimizer adamw --lr 0.001", 1294, "published"),
         ("--model mlp --epochs 3 --optimizer adamw --lr 0.01", 1294, "centred"),
-        ("--model mlp --epochs 1 --rules 16", 1294, "centred"),
     ],
 )
 def test_the_length_of_the_training_decides(monkeypatch, flags, samples, formula):
@@ -108,18 +107,6 @@ def test_all_commands_agree_on_the_formula_until_the_run_gets_longer(tmp_path, c
     assert [path.name for path in run.glob("stage2*")] == ["stage2_dice_0.9_top"]
     prune(tmp_path, *PRUNED, "--lr", "0.2", "--resume", "--epochs", "4")
     assert "centred DICE" in capsys.readouterr().out and has_centred_scores(run)
-
-
-@pytest.mark.slow
-def test_a_short_run_of_format_16_stays_centred(tmp_path, capsys):
-    train(tmp_path, "--rules", "16")
-    with pytest.warns(UserWarning, match="use --score_formula published"):
-        _, path = open_run(tmp_path, *DICE).scores("dice")
-    assert path.name == "dice.zarr" and has_centred_scores(tmp_path / "run")
-    run = prune(tmp_path, *PRUNED)
-    printed = capsys.readouterr()
-    assert "centred DICE" in printed.out and printed.err.count("use --score_formula published") == 1
-    assert len(list(run.glob("influence/dice*.zarr"))) == 1
 
 
 @pytest.mark.slow

@@ -6,11 +6,11 @@ import re
 
 import pytest
 
-from decentralized.training.storage.resolve import use_settings_of_run
 from decentralized.training.storage.run_folder import find_run_folder
 from decentralized.utils.args import Config
-from decentralized.utils.config.parser import parse, read_flags
+from decentralized.utils.config.parser import parse
 from decentralized.utils.config.pruning_flags import IMAGE_DEFAULTS, PruningCommand, PruningConfig
+from decentralized.utils.stored.formats import FORMAT
 from decentralized.utils.stored.run_files import write_json
 from tests.command import arguments, load, train
 
@@ -35,36 +35,21 @@ def test_images_have_defaults_whose_scores_predict_retraining(words):
 @pytest.mark.parametrize(
     "words",
     ["--model cnn", "--batch_size 32", "--lr 0.05", "--wd 5e-4", "--epochs 40", "--optimizer sgd", "--momentum 0.9",
-     "--model_A cnn", "--model_B cnn", "--restarts 30", "--dataset_name audiofolder", "--rules 3"],
+     "--model_A cnn", "--model_B cnn", "--restarts 30", "--dataset_name audiofolder"],
 )  # fmt: skip
 def test_they_are_taken_as_a_whole_or_not_at_all(words):
     assert taken(parsed(words)) == PLAIN
 
 
-def store_run(config, rules: int, **settings) -> None:
-    """Only the record of a run, where the configuration has its folder."""
-    record = {"config": Config(**settings).to_json(), "execution": {"rules": rules}, "identity": {}, "format": rules}
-    path = find_run_folder(config) / "stage1" / "config.json"
-    path.parent.mkdir(parents=True)
-    write_json(path, record)
-
-
-@pytest.mark.parametrize("rules", [3, 4])
-def test_a_run_of_that_name_is_scored_with_its_own_settings(tmp_path, rules):
+def test_a_run_of_that_name_is_scored_with_its_own_settings(tmp_path):
     words = f"--results_dir {tmp_path} --run_name run"
     own = PLAIN | {"model": "mlp", "epochs": 3}
-    store_run(parsed(words), rules, **own)
-    assert taken(use_settings_of_run(parsed(words), read_flags(PruningCommand, words.split(), ""))) == own
-    for again in (f"{words} --stage 1 --overwrite", f"{words} --lr 0.1"):  # it is replaced; it is refused later
-        assert use_settings_of_run(parsed(again), read_flags(PruningCommand, again.split(), "")) == parsed(again)
-
-
-@pytest.mark.parametrize(("rules", "expected"), [(3, PLAIN), (4, RECIPE)])
-def test_without_a_name_the_run_of_an_older_version_is_found(tmp_path, rules, expected):
-    """A new run of main.py has a folder of its own."""
-    words = f"--results_dir {tmp_path} --seed 5"
-    store_run(parsed(f"{words} --rules 3"), rules, seed=5)
-    assert taken(use_settings_of_run(parsed(words), read_flags(PruningCommand, words.split(), ""))) == expected
+    path = find_run_folder(parsed(words)) / "stage1" / "config.json"
+    path.parent.mkdir(parents=True)
+    write_json(path, {"config": Config(**own).to_json(), "execution": {}, "identity": {}, "format": FORMAT})
+    assert taken(parsed(words)) == own
+    assert taken(parsed(f"{words} --stage 1 --overwrite")) == RECIPE  # it is replaced
+    assert taken(parsed(f"{words} --lr 0.1")) == own | {"lr": 0.1}  # it is refused later
 
 
 @pytest.mark.slow

@@ -10,7 +10,7 @@ from sklearn.datasets import load_diabetes
 
 import decentralized as dl
 from decentralized import main, main_pruned
-from decentralized.attribution import Options, kfac
+from decentralized.attribution import kfac
 from decentralized.training.scoring import kfac_scores
 from decentralized.training.scoring.averaged_models import read_models
 from decentralized.training.scoring.retrain import reseed_job, run_retrainings, train_replicas
@@ -48,19 +48,11 @@ def test_the_report_and_the_output_name_the_method(run, capsys):
     assert main_pruned.main([*words, "--methods", "el2n"]) == 2
 
 
-@pytest.mark.parametrize(("rules", "method"), [(14, "kfac"), (13, "cascade")])
-def test_new_runs_take_kfac_where_cascade_would_warn(tmp_path, capsys, rules, method):
-    run = dl.train("digits", model="cnn", rules=rules, results_dir=tmp_path, **SMALL | {"epochs": 1})
+def test_new_runs_take_kfac_where_cascade_would_warn(tmp_path, capsys):
+    run = dl.train("digits", model="cnn", results_dir=tmp_path, **SMALL | {"epochs": 1})
     assert main_pruned.main(["--stage1_dir", str(run.folder), "--explain", "0", "--no-plots"]) == 0
-    assert read_json(run.folder / "explain.json")["method"] == method
-    assert ("use kfac, or cnn_smooth_stem" in capsys.readouterr().err) == (method == "cascade")
-
-
-@pytest.mark.parametrize(("rules", "sums"), [(15, "FactorSums"), (14, "UniformlyDampedSums")])
-def test_a_run_keeps_the_damping_of_its_format(monkeypatch, rules, sums):
-    monkeypatch.setattr(kfac, "fit_curvatures", fit := Mock(wraps=kfac.fit_curvatures))
-    kfac_scores.score_validation(recorded(digits_job(rules=rules)), Options(), lambda _: None)
-    assert fit.call_args.args[-1].__name__ == sums
+    assert read_json(run.folder / "explain.json")["method"] == "kfac"
+    assert "use kfac, or cnn_smooth_stem" not in capsys.readouterr().err
 
 
 def test_explain_takes_the_run_of_main(tmp_path):

@@ -11,7 +11,6 @@ from decentralized.networks import load_model
 from decentralized.training.scoring import method_limits, reliability
 from decentralized.training.scoring.reliability import find_doubt, warn_of_unreliable_scores
 from decentralized.utils.config.pruning_flags import PruningConfig
-from decentralized.utils.stored.formats import FORMAT, Rules
 from decentralized.utils.stored.run_files import write_json
 from tests.helpers import small_samples
 
@@ -27,7 +26,6 @@ def stage1(tmp_path, monkeypatch):
         job = SimpleNamespace(
             model=load_model(model, 4, (1, 8, 8), seed=0), samples=samples, train_ids=torch.arange(2),
             val_ids=torch.arange(1000), dataset=SimpleNamespace(task=task), identity={"digest": "of this run"},
-            execution=SimpleNamespace(rules=Rules(FORMAT)),
         )  # fmt: skip
         config = PruningConfig(model=model, **settings)
         return SimpleNamespace(

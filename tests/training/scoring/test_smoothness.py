@@ -94,7 +94,7 @@ def test_smoothness_alone_and_in_the_audit(tmp_path, capsys):
 def test_what_was_measured_is_not_measured_again(tmp_path, monkeypatch):
     words = ("--model", "mlp_smooth", "--epochs", "2", "--smoothness")
     folder = prune(tmp_path, *words)
-    monkeypatch.setattr("training.scoring.reliability.compute_smoothness", None)
+    monkeypatch.setattr("decentralized.training.scoring.reliability.compute_smoothness", None)
     prune(tmp_path, *words)
     [kept] = folder.glob("smoothness-*.json")
     kept.write_text(kept.read_text().replace("0.", "0.1", 1))
@@ -121,7 +121,7 @@ def test_a_larger_eps_is_proposed_for_adam():
 def test_a_retraining_that_diverges_is_the_largest_rise_and_named(tmp_path, monkeypatch, capsys):
     """The rank of infinity, not an LDS of NaN, and the picture is drawn."""
     changes = np.array([1.0, 2.0, np.nan, 3.0]), 0.5, None
-    monkeypatch.setattr("training.scoring.audit.measure_changes", lambda *_: changes)
+    monkeypatch.setattr("decentralized.training.scoring.audit.measure_changes", lambda *_: changes)
     words = ("--epochs", "1", "--audit", "--audit_groups", "4", "--methods", "if", "--plots")
     folder = prune(tmp_path, *words)
     record = command.load(folder / "audit.json")

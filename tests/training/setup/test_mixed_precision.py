@@ -117,21 +117,16 @@ def test_the_final_pass_follows_any_use_of_the_last_layer(end):
     torch.testing.assert_close(outputs, expected, atol=0.1, rtol=0.02)
 
 
-def test_the_final_pass_of_format_17_stays_in_float32():
-    assert all(map(torch.equal, pass_samples()[1], pass_samples(amp=True, rules=17)[1]))
-
-
 def test_frozen_features_follow_the_flag_and_have_their_own_cache(tmp_path, monkeypatch):
     monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path))
-    plain, old, mixed, plain_again = (
+    plain, mixed, plain_again = (
         build(Config(model="cnn", trainable="head", **SMALL, **settings))
-        for settings in ({}, {"amp": True, "rules": 17}, {"amp": True}, {})
+        for settings in ({}, {"amp": True}, {})
     )
     assert len(list_features()) == 2
-    assert torch.equal(plain.samples.inputs_n, old.samples.inputs_n)
     assert torch.equal(plain.samples.inputs_n, plain_again.samples.inputs_n)
     assert not torch.equal(plain.samples.inputs_n, mixed.samples.inputs_n)
-    assert (mixed.engine.autocast, old.engine.autocast) == (None, torch.bfloat16)
+    assert mixed.engine.autocast is None
     new_features = mixed.take_samples(mixed.dataset.test_inputs_m, mixed.test_samples.targets_n).inputs_n
     assert torch.equal(new_features, mixed.test_samples.inputs_n)
 
@@ -172,12 +167,11 @@ class Looped(nn.Module):
         return self.head(states)
 
 
-@pytest.mark.parametrize("rules", [17, None])
-def test_only_older_runs_share_a_cache_of_casts(rules, monkeypatch):
+def test_threads_share_no_cache_of_casts(monkeypatch):
     monkeypatch.setitem(NETWORKS, "looped", Looped)
     monkeypatch.setattr(Looped, "has_cache", set())
-    recorded(build(Config(model="looped", amp=True, epochs=1, rules=rules, **SMALL))).final()
-    assert Looped.has_cache == {rules == 17}
+    recorded(build(Config(model="looped", amp=True, epochs=1, **SMALL))).final()
+    assert Looped.has_cache == {False}
 
 
 @pytest.mark.slow
@@ -296,8 +290,7 @@ def test_the_estimate_of_a_long_training_follows_the_precision(processor):
 # ---- without oneDNN -------------------------------------------------------------------------------------------------
 
 
-@pytest.mark.parametrize(("flags", "has_nnpack"), [((), False), (("--rules", 17), True)])
-def test_new_runs_avoid_nnpack_and_restore_it(flags, has_nnpack, tmp_path, monkeypatch):
+def test_runs_avoid_nnpack_and_restore_it(tmp_path, monkeypatch):
     seen = set()
 
     def make_network(outputs, shape):
@@ -307,6 +300,6 @@ def test_new_runs_avoid_nnpack_and_restore_it(flags, has_nnpack, tmp_path, monke
 
     monkeypatch.setitem(NETWORKS, "watched", make_network)
     with torch.backends.nnpack.flags(enabled=True):
-        assert main.main(arguments(tmp_path, "--model", "watched", "--engine", "loop", *flags)) == 0
+        assert main.main(arguments(tmp_path, "--model", "watched", "--engine", "loop")) == 0
         assert torch._C._get_nnpack_enabled()
-    assert {is_enabled for is_training, is_enabled in seen if is_training} == {has_nnpack}
+    assert {is_enabled for is_training, is_enabled in seen if is_training} == {False}

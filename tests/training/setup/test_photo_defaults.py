@@ -12,7 +12,8 @@ from decentralized.homogeneous.args import WalkConfig
 from decentralized.utils.args import Config
 from decentralized.utils.config import presets
 from decentralized.utils.config.augmentation import resolve_augmentation
-from decentralized.utils.config.parser import parse
+from decentralized.utils.config.parser import parse, read_flags
+from decentralized.utils.config.presets import RESNET_UNDER_GOSSIP
 from decentralized.utils.config.pruning_flags import PruningCommand
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.valuation.args import ValuationConfig
@@ -37,14 +38,15 @@ def read_augmentation(stage):
 @pytest.mark.parametrize("model", ["resnet18", "resnet34", "resnet50"])
 def test_resnets_get_the_recipe_and_keep_their_optimizer_and_epochs(model):
     assert describe(configure(f"--model {model} --epochs 4")) == RECIPE
-    new, old = configure(f"--model {model}"), configure(f"--model {model} --rules 16")
-    assert describe(new) == (16, "samples", "crop_flip")
-    assert dataclasses.replace(new, batch_size=32, worker_weights="equal", rules=16) == old
+    config = configure(f"--model {model}")
+    assert describe(config) == (16, "samples", "crop_flip")
+    for name in ("optimizer", "lr", "momentum", "wd", "epochs"):
+        assert getattr(config, name) == getattr(Config, name)
 
 
 @pytest.mark.parametrize("flags", [
     "--lr 0.05", "--momentum 0.9", "--optimizer sgd", "--optimizer adam", "--protocol d2", "--protocol fedavg",
-    "--rules 16", "--num_workers 1", "--dp_noise 1", "--aggregation median", "--model densenet121",
+    "--num_workers 1", "--dp_noise 1", "--aggregation median", "--model densenet121",
     "--weights earlier.pt", "--protocol local",
 ])  # fmt: skip
 def test_other_trainings_keep_the_general_defaults(flags):
@@ -65,8 +67,8 @@ def test_applications_without_gossip_keep_theirs(kind):
 
 @pytest.mark.parametrize("flags", ["--pretrained", "--pretrained --epochs 50", "--trainable head", "--trainable lora"])
 def test_fine_tuning_stays(flags):
-    old = configure(f"--model resnet18 {flags} --rules 16")
-    assert configure(f"--model resnet18 {flags}") == dataclasses.replace(old, rules=None)
+    given = read_flags(Config, f"--model resnet18 {flags}".split(), "")
+    assert RESNET_UNDER_GOSSIP not in Config.apply_presets(given).applied
 
 
 @pytest.mark.parametrize("flags, expected", [
@@ -79,7 +81,6 @@ def test_fine_tuning_stays(flags):
     ("--model cnn_quick", RECIPE),
     ("--model cnn_quick --epochs 20", (16, "samples", "crop_flip")),
     ("--model squeezenet_bn --epochs 200", (16, "samples", "crop_flip")),
-    ("--model cnn_quick --epochs 200 --rules 16", RECIPE),
     ("--model cnn --epochs 4", GENERAL),
 ])  # fmt: skip
 def test_augmentation_follows_the_length(flags, expected):
@@ -139,6 +140,7 @@ def test_a_further_seed_is_augmented_as_the_first(command, words, photos, tmp_pa
     assert command.main([*flags, "--epochs", "1", "--seeds", "2"]) == 0
     assert command.main([*flags, "--epochs", "3", "--seeds", "3", "--resume"]) == 0
     assert [read_augmentation(stage) for stage in tmp_path.glob("results/**/seed-?/stage1")] == ["flip"] * 3
+    assert command.main([*flags, "--seeds", "3", "--resume", "--epochs", "3", "--photo_augment", "crop_flip"]) == 0
     assert "keeps the augmentation" in capsys.readouterr().err
 
 
@@ -151,16 +153,6 @@ def test_a_short_stage_2_keeps_the_crops_of_a_long_stage_1(photos, tmp_path):
     stages = RunFolder(tmp_path / "results/run").list_stages()
     assert len(stages) > 1
     assert {read_augmentation(stage.path) for stage in stages} == {"crop_flip"}
-
-
-@pytest.mark.slow
-@pytest.mark.filterwarnings("ignore::UserWarning")
-def test_a_run_of_format_16_continues_with_its_defaults(photos, tmp_path):
-    flags = [*photos, "--model", "resnet18"]
-    assert main.main([*flags, "--epochs", "1", "--rules", "16"]) == 0
-    assert main.main([*flags, "--epochs", "2", "--resume"]) == 0
-    stage = tmp_path / "results/run/stage1"
-    assert (load(stage / "config.json")["config"]["batch_size"], read_augmentation(stage)) == (32, "crop_flip")
 
 
 @pytest.mark.slow

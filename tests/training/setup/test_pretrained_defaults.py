@@ -10,22 +10,21 @@ from decentralized.training.setup.adaptation import plan_adaptation
 from decentralized.training.setup.build import build, sizes_of
 from decentralized.training.setup.start_weights import measure_feature_length, start_new_head
 from decentralized.utils.args import Config
-from decentralized.utils.config.network_defaults import HUB_FEATURE_LENGTH, HUB_SGD
+from decentralized.utils.config.network_defaults import HUB_FEATURE_LENGTH
 from decentralized.utils.config.parser import make_config
+from decentralized.utils.config.presets import HUB_SGD
 from tests.command import train
 from tests.networks.test_published_networks import SIZES, import_beside_torchvision, publish
 
 
-@pytest.mark.parametrize(
-    "flags, pixels, side", [({}, 32, 128), ({"image_size": 64}, 64, None), ({}, 200, None), ({"rules": 15}, 32, None)]
-)
+@pytest.mark.parametrize("flags, pixels, side", [({}, 32, 128), ({"image_size": 64}, 64, None), ({}, 200, None)])
 def test_a_frozen_network_of_torchvision_enlarges_small_images(flags, pixels, side):
     config = Config(model="resnet18", pretrained=True, trainable="head", **flags)
     assert plan_adaptation(config, None, (3, pixels, pixels)).get("side") == side
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("flags, is_gentle", [({}, True), ({"rules": 15}, False), ({"pretrained": False}, False)])
+@pytest.mark.parametrize("flags, is_gentle", [({}, True), ({"pretrained": False}, False)])
 def test_an_image_network_of_the_hub_is_fine_tuned_gently(flags, is_gentle, tmp_path):
     publish(tmp_path, "dinov2")
     job = build(make_config(Config, {"model": f"hf:{tmp_path}", "trainable": "all", **flags}))
@@ -40,12 +39,10 @@ def test_a_frozen_transformer_of_timm_follows_the_image_size():
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("family, folder, rules, is_gentle", [
-    ("resnet", "best", 17, False), ("dinov2", "after_resnet", 17, True), ("resnet", "best", 16, True),
-])  # fmt: skip
-def test_the_configuration_decides_on_the_rate_and_not_the_folder(family, folder, rules, is_gentle, tmp_path):
+@pytest.mark.parametrize("family, folder, is_gentle", [("resnet", "best", False), ("dinov2", "after_resnet", True)])
+def test_the_configuration_decides_on_the_rate_and_not_the_folder(family, folder, is_gentle, tmp_path):
     publish(tmp_path / folder, family)
-    defaults = Config.choose_defaults({"model": f"hf:{tmp_path / folder}", "trainable": "all", "rules": rules})
+    defaults = Config.choose_defaults({"model": f"hf:{tmp_path / folder}", "trainable": "all"})
     assert defaults.get("lr", Config.lr) == (HUB_SGD["lr"] if is_gentle else Config.lr)
 
 

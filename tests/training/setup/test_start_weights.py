@@ -12,7 +12,6 @@ from torch import nn
 
 import decentralized as dl
 from decentralized.training.core.start_model import match_names, match_outputs
-from decentralized.training.predict import open_model
 from tests.command import says
 from tests.forked_python import run_python
 from tests.helpers import require_peft
@@ -317,13 +316,6 @@ def test_a_plain_state_dict_is_scaled_by_the_data(tmp_path, wine):
     with says("no place for teacher.weight"):
         second = train(tmp_path, (X + 1, y, X + 1, y), name="second", weights=tmp_path / "plain.pt", **STILL)
     np.testing.assert_allclose(second.predict_proba(X + 1), first.predict_proba(X), atol=1e-4)
-
-
-def test_older_rules_scale_anew(tmp_path, wine):
-    X, y = wine
-    first = train(tmp_path, (X.to_numpy(), y))
-    second = continue_run("file", first, (X + 1, y), rules=7)
-    torch.testing.assert_close(open_model(second.folder).mean_C, first.model.mean + 1)
 
 
 def test_names_and_numbers_are_matched():

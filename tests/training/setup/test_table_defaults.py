@@ -6,7 +6,6 @@ import pytest
 import torch
 
 import decentralized as dl
-from decentralized import main
 from decentralized.benchmarks.learning import table_defaults
 from decentralized.data.core.transforms import standardize
 from decentralized.data.tasks.regression import Regression
@@ -47,8 +46,7 @@ def train(table, folder, **flags):
     (f"--weights {OLD_MODEL}", ("mlp", "sgd", 0.02, 1e-8, None)),
     ("--dp_noise 1", ("mlp_table", "adamw", 0.03, 0.03, 40)),
     ("--restarts 10", ("mlp_table", "adamw", 0.03, 0.03, 40)),
-    ("--rules 7", ("mlp", "sgd", 0.02, 1e-8, 40)),
-], ids=range(11))  # fmt: skip
+], ids=range(10))  # fmt: skip
 def test_defaults_follow_the_flags(words, expected):
     for kind in (Config, PruningCommand)[: 1 if "dp_noise" in words else 2]:
         config = parse(kind, ["--dataset_name", "table", *words.split()], "")
@@ -131,15 +129,5 @@ def test_a_wide_table_gets_a_network_that_ignores_noise(tmp_path):
     run, summary = train(make_wide_table(250, 120), tmp_path, compare_alone=False)
     assert run.config["model"] == "mlp_wide" and summary["test_accuracy"] > 0.85
     words = ["--dataset_path", str(tmp_path / "rows.csv")]
-    for flags in (["--model", "mlp_table"], ["--rules", "9"]):
-        assert resolve_workers(parse(Config, [*words, *flags], "")).model == "mlp_table"
+    assert resolve_workers(parse(Config, [*words, "--model", "mlp_table"], "")).model == "mlp_table"
     assert parse(Config, [*words, "--weights", str(run.stage / "model.safetensors")], "").model == "mlp_wide"
-
-
-@pytest.mark.slow
-def test_an_older_run_on_a_wide_table_is_found_again(tmp_path):
-    make_wide_table(80, 40).to_csv(tmp_path / "rows.csv", index=False)
-    words = ["--dataset_path", tmp_path / "rows.csv", "--results_dir", tmp_path / "runs", "--max_rounds", 2]
-    words += ["--no-plots", "--no-compare_alone", "--quiet"]
-    assert main.main([*words, "--rules", 9]) == main.main([*words, "--resume"]) == 0
-    assert len(list(tmp_path.glob("runs/table*"))) == 1

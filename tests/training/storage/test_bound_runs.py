@@ -122,7 +122,7 @@ def test_overwriting_seeds_removes_what_was_summed_up(tmp_path):
 def test_a_loss_that_is_not_finite_is_summed_up_as_unknown(tmp_path, monkeypatch):
     summary = {"test_accuracy": 0.5, "consensus_distance": 0.1, "epochs": 1.0, "rounds": 3, "seconds": 1.0}
     losses = iter([float("nan"), 1.0])
-    monkeypatch.setattr("training.runner.train", lambda *_: {**summary, "test_loss": next(losses)})
+    monkeypatch.setattr("decentralized.training.runner.train", lambda *_: {**summary, "test_loss": next(losses)})
     train(tmp_path, "--seeds", "2", "--epochs", "1")
     record = load(tmp_path / "run" / "summary.json")
     assert record["test_loss"] is None and record["test_accuracy"] == 0.5
@@ -227,7 +227,7 @@ def test_a_lock_file_of_deep_json(tmp_path, capsys):
 def test_tensorboard_is_asked_for_before_a_pruning_too(tmp_path, capsys, monkeypatch):
     monkeypatch.setattr("importlib.util.find_spec", lambda name: None)
     for flags in (("--stage", "1"), PRUNE, ("--audit",)):
-        line = refused(capsys, main_pruned.main(arguments(tmp_path, *flags, "--tensorboard")))
+        line = refused(capsys, main_pruned.main(arguments(tmp_path, *flags, "--log", "tensorboard")))
         assert 'pip install ".[log]"' in line and list(tmp_path.iterdir()) == []
 
 
@@ -249,7 +249,7 @@ def test_the_accuracy_of_a_finished_run_is_told_again(copy, capsys):
 
 @pytest.mark.parametrize("flags", [("--train_ratio", "0.001"), ("--sweep", "0.9", "0.001")])
 def test_a_pruning_that_would_empty_a_worker_is_refused_before_anything_is_scored(copy, flags, capsys, monkeypatch):
-    monkeypatch.setattr("training.scoring.score_cache.score_samples", lambda *_: pytest.fail("scored"))
+    monkeypatch.setattr("decentralized.training.scoring.score_cache.score_samples", lambda *_: pytest.fail("scored"))
     words = arguments(copy.parent, "--pruning_algorithm", "cascade", *flags)
     assert "would remove all" in refused(capsys, main_pruned.main(words))
     assert [path.name for path in copy.glob("stage2_*")] == ["stage2_random_0.95"]

@@ -393,7 +393,7 @@ def test_every_run_begins_and_ends_with_what_it_is(tmp_path, capsys):
 
 def test_tensorboard_that_is_not_there_is_said_first(tmp_path, capsys, monkeypatch):
     monkeypatch.setattr("importlib.util.find_spec", lambda name: None)
-    line = refused(capsys, main.main(arguments(tmp_path, "--tensorboard")))
+    line = refused(capsys, main.main(arguments(tmp_path, "--log", "tensorboard")))
     assert 'pip install ".[log]"' in line and list(tmp_path.iterdir()) == []
 
 

@@ -44,8 +44,8 @@ ORDER = """
     buffer_size chain_order policy speed_spread step_ms latency_ms bandwidth_mbps finetune finetune_head epochs
     batch_size lr optimizer momentum beta2 eps class_weights wd scheduler gamma warmup_step milestones restarts
     max_rounds patience min_delta dp_noise dp_clip dp_delta device amp tf32 dtype seed seeds deterministic threads
-    engine channels_last batch_parts rules stages microbatches schedule split_labels split_at protocol results_dir
-    run_name config resume overwrite checkpoint_every eval_every plots compare_alone log tensorboard ledger ledger_keys
+    engine channels_last batch_parts stages microbatches schedule split_labels split_at protocol results_dir
+    run_name config resume overwrite checkpoint_every eval_every plots compare_alone log ledger ledger_keys
     ledger_every ledger_states quiet
 """.split()
 
@@ -55,6 +55,6 @@ def test_a_command_names_its_folder_as_it_did(flags):
     assert name_run(parse(Config, flags.split(), "")) == NAMES[flags]
 
 
-def test_released_flags_keep_their_order():
+def test_flags_keep_their_order():
     """It is the order of the parts of a name, and of the positional arguments of Config."""
     assert [field.name for field in dataclasses.fields(Config)][: len(ORDER)] == ORDER

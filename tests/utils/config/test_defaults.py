@@ -33,7 +33,6 @@ def test_recognized_data_are_pruned_with_the_defaults_of_their_kind(path, name, 
     words = ["--dataset_path", str(path)]
     recognized = parse(PruningCommand, words, "")
     assert recognized.model == model and recognized == parse(PruningCommand, [*words, "--dataset_name", name], "")
-    assert parse(PruningCommand, [*words, "--rules", "7"], "").model == "cnn_smooth_stem"
 
 
 @pytest.mark.slow
@@ -51,7 +50,7 @@ ADAMW, SGD = ("adamw", 0.002, 8), ("sgd", 0.05, 32)
 
 @pytest.mark.parametrize(("words", "expected"), [
     ("", ADAMW), ("--protocol fedavg", ADAMW), ("--optimizer adamw", ADAMW), ("--batch_size 4", ("adamw", 0.002, 4)),
-    ("--lr 0.01", ("sgd", 0.01, 32)), ("--optimizer sgd", SGD), ("--protocol scaffold", SGD), ("--rules 7", SGD),
+    ("--lr 0.01", ("sgd", 0.01, 32)), ("--optimizer sgd", SGD), ("--protocol scaffold", SGD),
     ("--protocol fedprox", SGD), ("--trainable head", SGD), ("--recipe skewed", ("sgd", 0.2, 16)),
 ])  # fmt: skip
 def test_squeezenet_trains_with_adamw_unless_flags_are_for_sgd(words, expected):
@@ -92,10 +91,9 @@ def test_a_constant_answer_gets_a_warning(tmp_path, capsys, monkeypatch):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("rules", "rounds"), [(7, [0, 20]), (8, [0, 4, 8, 12, 16, 20])])
-def test_a_run_whose_evaluation_costs_much_has_a_curve(tmp_path, rules, rounds):
-    run_dir = train(tmp_path, "--max_train", 80, "--batch_size", 2, "--rules", rules)
-    assert [line["round"] for line in metrics(run_dir)] == rounds
+def test_a_run_whose_evaluation_costs_much_has_a_curve(tmp_path):
+    run_dir = train(tmp_path, "--max_train", 80, "--batch_size", 2)
+    assert [line["round"] for line in metrics(run_dir)] == [0, 4, 8, 12, 16, 20]
 
 
 def test_names_of_data_sets_are_taken_in_any_letter_case(tmp_path, monkeypatch):

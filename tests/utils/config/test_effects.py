@@ -39,7 +39,7 @@ EXAMPLES: dict[str, list[tuple[str, str]]] = {
     ],
     "absent_workers": [("--absent_workers 0.1 --protocol fedavg", "--absent_workers 0.1")],
     "lost_messages": [
-        ("--lost_messages 0.5 --protocol diloco", "--lost_messages 0.5 --protocol diloco --rules 10"),
+        ("--lost_messages 0.5 --protocol diloco", "--lost_messages 0.5"),
         ("--lost_messages 0.1 --protocol choco", "--lost_messages 0.1"),
         ("--lost_messages 0.1 --num_workers 1", "--lost_messages 0.1 --protocol tracking"),
     ],
@@ -57,10 +57,7 @@ EXAMPLES: dict[str, list[tuple[str, str]]] = {
     "text_column": [("--text_column words", "--text_column words --dataset_name text")],
     "label_column": [("--label_column kind", "--label_column kind --dataset_name text")],
     "label_kind": [("--label_kind value", "--label_kind value --dataset_name table")],
-    "group_column": [
-        ("--group_column who", "--group_column who --dataset_name table"),
-        ("--group_column who --dataset_name table --rules 7", "--group_column who --dataset_name table --rules 8"),
-    ],
+    "group_column": [("--group_column who", "--group_column who --dataset_name table")],
     "owner_column": [("--owner_column who", "--owner_column who --dataset_name text")],
     "layers": [("--layers 2", "--layers 2 --model gpt")],
     "heads": [("--heads 2 --model cnn", "--heads 2 --model transformer")],
@@ -94,8 +91,8 @@ EXAMPLES: dict[str, list[tuple[str, str]]] = {
         ("--node_datasize 20 --partition iid", "--node_datasize 20 --partition preference"),
     ],
     "alpha": [
-        ("--alpha 0.3 --nonIID --rules 10", "--alpha 0.3 --nonIID"),
         ("--alpha 0.3 --no-dirichlet", "--alpha 0.3 --dirichlet"),
+        ("--alpha 0.3 --partition iid", "--alpha 0.3 --nonIID"),
     ],
     "flip_kind": [("--flip_kind pairs", "--flip_kind pairs --flip_labels 0.2")],
     "min_shard": [("--min_shard 3 --partition iid", "--min_shard 3")],

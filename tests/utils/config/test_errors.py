@@ -27,7 +27,7 @@ def nothing_trains(monkeypatch):
     def trained(*_, **__):
         raise AssertionError("the run began")
 
-    monkeypatch.setattr("training.trainer.Trainer.run", trained)
+    monkeypatch.setattr("decentralized.training.trainer.Trainer.run", trained)
 
 
 def test_every_flag_has_bad_values():
@@ -295,10 +295,10 @@ def test_a_path_that_is_not_utf8_can_be_printed(command, tmp_path, monkeypatch, 
     done = {"test_accuracy": 0.5, "epochs": 1, "rounds": 1, "seconds": 1}
     stage1 = SimpleNamespace(folder=Path("caf\udce9", "run"), config=PruningConfig(audit=True, plots=False))
     monkeypatch.chdir(tmp_path)
-    monkeypatch.setattr("training.runner.train_seeds", lambda _: (done, []))
-    monkeypatch.setattr("training.scoring.stage1.open_stage1", lambda *_: stage1)
+    monkeypatch.setattr("decentralized.training.runner.train_seeds", lambda _: (done, []))
+    monkeypatch.setattr("decentralized.training.scoring.stage1.open_stage1", lambda *_, **__: stage1)
     monkeypatch.setattr("decentralized.pruning.jobs.inspections.inspect_stage1", lambda _: {})
-    monkeypatch.setattr("training.scoring.audit.print_flipped_labels", lambda _: {})
+    monkeypatch.setattr("decentralized.training.scoring.audit.print_flipped_labels", lambda _: {})
     flags = ["--audit"] if command == "main_pruned" else []
     monkeypatch.setattr(sys, "argv", arguments(Path("caf\udce9"), *flags))
     sys.argv.insert(0, command)

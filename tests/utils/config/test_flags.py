@@ -17,7 +17,7 @@ from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.config.suggestions import FLAG, HINTS, suggest_flag
 from decentralized.utils.errors import UsageError
 from decentralized.valuation.args import ValuationConfig
-from decentralized.visualization import plot_utils, runs, samples
+from decentralized.visualization import plot_command, runs, samples
 from tests.command import arguments, refused
 
 NAMES = [f.name for f in dataclasses.fields(PruningConfig)]
@@ -65,7 +65,7 @@ def test_flags_of_small_commands(tmp_path, capsys):
     for command, words, meant in (
         (predict.main, ["x", "--tempreture", "0"], "--temperature"), (job.main, ["x", "--prat", "0/1"], "--part"),
         (resize.main, ["x", "--sied", "4"], "--side"), (runs.main, ["--revers-e"], "--reverse"),
-        (samples.main, ["x", "--lwoest", "3"], "--lowest"), (plot_utils.main, ["x", "--sedes"], "--seeds"),
+        (samples.main, ["x", "--lwoest", "3"], "--lowest"), (plot_command.main, ["x", "--sedes"], "--seeds"),
     ):  # fmt: skip
         assert f"Did you mean {meant}?" in refused(capsys, command(words))
     with pytest.raises(UsageError, match="Did you mean --workers?"):

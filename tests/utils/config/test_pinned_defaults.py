@@ -1,6 +1,6 @@
 """The settings and the run names that flags lead to stay as they are, because stored runs are found by them.
 
-After a deliberate change under a new format: python -m tests.utils.config.test_pinned_defaults
+After a deliberate change: python -m tests.utils.config.test_pinned_defaults
 """
 
 import itertools
@@ -20,7 +20,6 @@ from decentralized.valuation.args import ValuationConfig
 
 PINS = Path(__file__).with_name("pinned_defaults.json")
 COMMANDS = (Config, PruningCommand, ValuationConfig, WalkConfig)
-FORMATS = range(1, 19)
 NETWORKS = """default squeezenet squeezenet_bn shufflenet resnet18 resnet34 resnet50 densenet121 vgg11 cnn cnn_quick
     resnet_quick cnn_smooth cnn_smooth_group cnn_smooth_direct cnn_smooth_stem resnet9_smooth resnet9_pooled
     resnet18_smooth cnn_group cnn_20_50 linear mlp mlp_smooth mlp_deep mlp_table mlp_wide lstm lstm_ar lstm_mean gru
@@ -42,11 +41,10 @@ NAMED = 25  # every so many cases also get their run name, which takes far longe
 
 
 def list_cases(network):
-    """Yield all formats, data and algorithms two at a time, and all further flags with drawn ones of these."""
-    axes = {"rules": FORMATS, "dataset_name": DATA, "protocol": ALGORITHMS}
-    for first, second in itertools.combinations(axes, 2):
-        for values in itertools.product(axes[first], axes[second]):
-            yield dict(zip((first, second), values, strict=True))
+    """Yield all data with all algorithms, and all further flags with drawn ones of these."""
+    axes = {"dataset_name": DATA, "protocol": ALGORITHMS}
+    for values in itertools.product(*axes.values()):
+        yield dict(zip(axes, values, strict=True))
     draws = random.Random(network)
     for flags in PAIRS:
         yield {name: draws.choice(values) for name, values in axes.items() if draws.random() < 0.5} | flags
@@ -54,7 +52,7 @@ def list_cases(network):
 
 def resolve_cases(network):
     for number, flags in enumerate(list_cases(network)):
-        flags = {"rules": FORMATS[-1], **flags} | ({} if network == "default" else {"model": network})
+        flags = flags | ({} if network == "default" else {"model": network})
         for command in COMMANDS:
             given = {name: value for name, value in flags.items() if hasattr(command, name)}
             defaults = command.choose_defaults(given)

@@ -94,20 +94,3 @@ def test_a_second_network_takes_what_was_given_even_if_it_restates_a_default(tmp
     record = load(tmp_path / "run/stage2_random_0.5/config.json")
     assert (record["config"]["batch_size"], record["config"]["lr"]) == (32, 0.5)
     assert (record["origins"]["batch_size"], record["origins"]["lr"]) == ("given", "quick SGD")
-
-
-def test_released_parts_of_the_defaults_give_their_former_values():
-    from decentralized.utils.config import augmentation, defaults, may_weigh_owners, network_defaults
-
-    assert defaults.choose_recipe({"recipe": "skewed"})["protocol"] == "qg" and not defaults.choose_recipe({})
-    assert defaults.choose_quick_training({"optimizer": "adamw"}) == {"epochs": 10, "batch_size": 16}
-    assert defaults.choose_published_training({"model": "squeezenet"}, 17)["lr"] == 0.002
-    assert network_defaults.choose_fine_tuning({"model": "resnet18", "optimizer": "adamw"})["lr"] == 1e-4
-    assert [defaults.choose_table_network(flags) for flags in ({}, {"momentum": 0.5})] == ["mlp_table", "mlp"]
-    assert defaults.choose_table_optimizer({"optimizer": "sgd"}) == {"lr": 0.005}
-    assert defaults.choose_table_length({"dp_noise": 1}) == {"min_shard": None}
-    assert defaults.may_use_adam({}) and not defaults.may_use_adam({"lr": 0.1})
-    photos = {"dataset_name": "cifar10", "model": "cnn_quick"}
-    assert augmentation.choose_photo_augment(photos, 20) == {"photo_augment": "crop_flip"}
-    flags = {"partition": "natural", "optimizer": "sgd", "protocol": "gossip"}
-    assert may_weigh_owners(flags) and not may_weigh_owners(flags | {"protocol": "fedavg"})

@@ -66,7 +66,7 @@ def nothing_trains(monkeypatch):
     def trained(*_, **__):
         raise AssertionError("the run began")
 
-    monkeypatch.setattr("training.trainer.Trainer.run", trained)
+    monkeypatch.setattr("decentralized.training.trainer.Trainer.run", trained)
 
 
 @pytest.fixture

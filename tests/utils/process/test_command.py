@@ -3,12 +3,10 @@
 from __future__ import annotations
 
 import gc
-import importlib
 import os
 import signal
 import subprocess
 import sys
-import tomllib
 from pathlib import Path
 
 import pytest
@@ -16,9 +14,9 @@ import pytest
 from decentralized.utils.process import progress
 from tests import ROOT
 
-SCRIPTS = ("main.py", "main_pruned.py", "decentralized.commands:train", "decentralized.commands:predict")
-MODULES = ("training.predict", "training.job", "visualization.plot_utils", "data.index", "benchmarks.training",
-           "benchmarks.mislabel", "valuation")  # fmt: skip
+SCRIPTS = ("main.py", "main_pruned.py", "decentralized:train", "decentralized:predict")
+MODULES = ("training.predict", "training.job", "visualization.plot_utils", "data.index", "benchmarks.speed.training",
+           "benchmarks.scores.mislabel", "valuation")  # fmt: skip
 ONE_WORD = ("data.index", "training.job")
 HEAVY = ("torch", "numpy", "scipy", "matplotlib", "sklearn")
 
@@ -26,9 +24,8 @@ HEAVY = ("torch", "numpy", "scipy", "matplotlib", "sklearn")
 def start(command: str, *flags: str, python: tuple[str, ...] = (), path: Path | None = None) -> subprocess.Popen:
     """A command in a process of its own, with further ``path`` before the installed packages."""
     words = [command]
-    if ":" in command:  # as an installed command does
-        module, function = command.split(":")
-        words = ["-c", f"import sys; from {module} import {function}; sys.exit({function}())"]
+    if ":" in command:  # as the installed command does
+        words = ["-c", "import sys; from decentralized.commands import main; sys.exit(main())", command.split(":")[1]]
     elif not command.endswith(".py"):
         words = ["-m", command]
     environment = {k: v for k, v in os.environ.items() if k != "PYTHONPATH"}
@@ -49,7 +46,7 @@ def start(command: str, *flags: str, python: tuple[str, ...] = (), path: Path | 
     ("main.py --mode all-to-all --lr -1", 2, "--lr is -1"),
     ("main.py --pruning_algorithm dise", 2, "dice"),
     ("decentralized prune --epohcs 2", 2, "--epochs"),
-    ("decentralized.commands:train --mode rnig", 2, "ring"),
+    ("decentralized:train --mode rnig", 2, "ring"),
     ("decentralized check_labels --help", 0, "Rank every labelled sample"),
     ("decentralized.check_labels run --shwo 2", 2, "--show"),
 ])  # fmt: skip
@@ -82,7 +79,7 @@ def test_without_the_environment_a_line_says_what_to_do(command):
 
 
 def test_a_missing_file_of_the_project_is_no_missing_package():
-    code = "from utils.command import begin; begin(); import utils.nothing"
+    code = "from decentralized.utils.process.command import begin; begin(); import decentralized.utils.nothing"
     done = subprocess.run([sys.executable, "-c", code], cwd=ROOT, capture_output=True, text=True)
     assert done.returncode == 1 and "Traceback" in done.stderr and "utils.nothing" in done.stderr
 
@@ -136,25 +133,16 @@ def test_an_interrupt_while_a_bar_is_built_prints_no_traceback(monkeypatch, has_
 # ---- an installation -------------------------------------------------------------------------------------
 
 
-def test_installed_commands_are_functions_of_commands():
-    with open(ROOT / "pyproject.toml", "rb") as file:
-        project = tomllib.load(file)["project"]
-    assert {"decentralized-train", "decentralized-prune", "decentralized-predict"} <= project["scripts"].keys()
-    for target in project["scripts"].values():
-        module, function = target.split(":")
-        assert callable(getattr(importlib.import_module(module), function))
-
-
 @pytest.mark.slow
 def test_installed_commands_set_threads_before_torch_loads():
     code = """
 import atexit, os, sys
 import decentralized.commands
 atexit.register(lambda: print(os.environ["OMP_NUM_THREADS"], "torch" in sys.modules))
-decentralized.commands.train()
+decentralized.commands.main()
 """
     environment = {name: value for name, value in os.environ.items() if name != "OMP_NUM_THREADS"}
-    words = [sys.executable, "-c", code, "--help"]
+    words = [sys.executable, "-c", code, "train", "--help"]
     done = subprocess.run(words, cwd=ROOT, env=environment, capture_output=True, text=True, check=True)
     assert done.stdout.split()[-2:] == ["1", "False"]
 

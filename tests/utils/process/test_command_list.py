@@ -27,13 +27,13 @@ def run(monkeypatch, capsys):
     return run_words
 
 
-def test_it_lists_every_script_without_loading_pytorch():
+def test_it_lists_every_command_without_loading_pytorch():
     words = [sys.executable, "-X", "importtime", "-m", "decentralized"]
     done = subprocess.run(words, cwd=ROOT, check=True, capture_output=True, text=True)
     listed = [line.split()[0] for line in done.stdout.splitlines() if line.startswith("  ")]
     scripts = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["scripts"]
-    assert scripts.pop("decentralized") == "decentralized.commands:main"
-    assert listed == list(commands.COMMANDS) and {name.removeprefix("decentralized-") for name in scripts} <= {*listed}
+    assert scripts == {"decentralized": "decentralized.commands:main"}
+    assert listed == list(commands.COMMANDS)
     assert "torch" not in done.stderr
 
 

@@ -66,7 +66,7 @@ def test_a_file_system_without_locks_is_said(tmp_path, monkeypatch):
     def refuse(*_, **__):
         raise OSError(errno.ENOLCK, "No locks available")
 
-    monkeypatch.setattr("utils.process.lock.lock_descriptor", refuse)
+    monkeypatch.setattr("decentralized.utils.process.lock.lock_descriptor", refuse)
     with pytest.warns(UserWarning, match="without locks: start only one process per run"), locked(tmp_path / "run"):
         assert (tmp_path / "run").is_dir()
     assert not (tmp_path / "run").exists()
@@ -85,7 +85,7 @@ def test_processes_that_fight_for_a_lock(tmp_path):
         "import sys, os\n"
         "from pathlib import Path\n"
         f"sys.path.insert(0, {str(ROOT)!r})\n"
-        "from utils.lock import locked\n"
+        "from decentralized.utils.process.lock import locked\n"
         "inside, won = Path(sys.argv[1]) / 'inside', 0\n"
         "while won < 100:\n"
         "    try:\n"

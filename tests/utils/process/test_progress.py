@@ -5,6 +5,7 @@ from __future__ import annotations
 import itertools
 import re
 from types import SimpleNamespace
+from unittest.mock import patch
 
 import pytest
 import torch
@@ -12,6 +13,7 @@ from hypothesis import given, strategies as st
 
 from decentralized import main, main_pruned
 from decentralized.training.measuring.evaluation_plan import (
+    FEWEST_TIMES,
     LEAST_SAMPLES,
     LEAST_TIMES,
     SHARE,
@@ -25,7 +27,6 @@ from decentralized.training.scoring import score_cache
 from decentralized.utils.process import progress
 from decentralized.utils.process.command import command as as_command
 from decentralized.utils.process.progress import bar, within
-from decentralized.utils.stored.formats import Rules
 from tests import command
 from tests.command import arguments, prune, train
 
@@ -109,14 +110,14 @@ def test_the_runs_of_a_sweep_and_the_seeds_are_counted(tmp_path, capsys, termina
 # ---- evaluations ------------------------------------------------------------------------------------------------
 
 
-def job_like(train: int, val: int, test: int, epochs: float, products: int = 10**5, rules: int = 10) -> SimpleNamespace:
+def job_like(train: int, val: int, test: int, epochs: float, products: int = 10**5) -> SimpleNamespace:
     return SimpleNamespace(
         sample_products=products,
         train_ids=torch.arange(train),
         val_ids=torch.arange(val),
         test_samples=SimpleNamespace(targets_n=torch.arange(test)),
         whole_N=torch.tensor([train]),
-        config=SimpleNamespace(epochs=epochs, num_workers=10, rules_in_force=Rules(rules)),
+        config=SimpleNamespace(epochs=epochs, num_workers=10),
     )
 
 
@@ -128,7 +129,8 @@ def job_like(train: int, val: int, test: int, epochs: float, products: int = 10*
 )  # fmt: skip
 def test_evaluating_costs_its_share_at_most(train, val, test, epochs, rounds, workers, products, curve):
     job = job_like(train, val, test, epochs, products)
-    plan = plan_evaluations(job, rounds, workers, None, curve_samples=curve)
+    with patch("decentralized.training.measuring.evaluation_plan.has_costly_curves", return_value=False):
+        plan = plan_evaluations(job, rounds, workers, None, curve_samples=curve)
     assert 1 <= plan.every <= rounds
     assert 1 <= plan.of_workers <= val and 1 <= plan.of_workers_test <= test
     if workers:
@@ -141,7 +143,8 @@ def test_evaluating_costs_its_share_at_most(train, val, test, epochs, rounds, wo
         assert tested <= allowed / 4 * 1.001
     allowed -= min(tested, allowed / 2)
     least = val + curve + workers * min(val, LEAST_SAMPLES)
-    assert rounds / plan.every * least <= allowed * 1.001 or plan.every == rounds  # one is made in any case
+    is_fewest = plan.every >= rounds / FEWEST_TIMES  # these are made in any case
+    assert rounds / plan.every * least <= allowed * 1.001 or is_fewest
     if plan.every > -(-rounds // min(rounds, max(epochs, LEAST_TIMES))):  # no fewer than that makes necessary
         assert rounds / (plan.every - 1) * least > allowed * 0.999
     if workers and plan.of_workers > LEAST_SAMPLES:
@@ -149,10 +152,13 @@ def test_evaluating_costs_its_share_at_most(train, val, test, epochs, rounds, wo
 
 
 @pytest.mark.parametrize("train, products, is_cut", [(1800, 6e8, True), (45_000, 6e8, False), (1800, 1e6, False)])
-def test_only_short_runs_of_large_networks_evaluate_less_than_in_format_10(train, products, is_cut):
-    old, new = (plan_evaluations(job_like(train, 200, 1000, 2, products, r), 24, 10, None, fewest=5) for r in (10, 11))
-    assert new.every > old.every and new.of_workers < old.of_workers if is_cut else new == old
-    assert new.of_workers_test == old.of_workers_test
+def test_only_short_runs_of_large_networks_evaluate_less(train, products, is_cut, monkeypatch):
+    job = job_like(train, 200, 1000, 2, products)
+    plan = plan_evaluations(job, 24, 10, None)
+    monkeypatch.setattr("decentralized.training.measuring.evaluation_plan.has_costly_curves", lambda job: False)
+    uncut = plan_evaluations(job, 24, 10, None)
+    assert plan.every > uncut.every and plan.of_workers < uncut.of_workers if is_cut else plan == uncut
+    assert plan.of_workers_test == uncut.of_workers_test
 
 
 def test_a_job_of_five_minutes_spends_its_share_and_no_more():
@@ -182,7 +188,7 @@ def test_the_evaluations_that_a_user_asks_for_are_made():
     job = job_like(1000, 100_000, 1000, 10)
     assert plan_evaluations(job, 100, 8, 7).every == 7
     assert plan_evaluations(job, 100, 8, 7).of_workers == LEAST_SAMPLES
-    assert plan_evaluations(job, 100, 8, None).every == 100
+    assert plan_evaluations(job, 100, 8, None).every == 100 / FEWEST_TIMES
 
 
 # ---- scoring ----------------------------------------------------------------------------------------------------
@@ -214,7 +220,7 @@ def test_the_bar_of_cascade_ends_where_it_says(tmp_path, monkeypatch, memory, sn
 
     monkeypatch.setattr(score_cache, "bar", lambda total, *_: Counted(total))
     if not snapshots:
-        monkeypatch.setattr("training.scoring.stage1.has_room_for_states", lambda *_: False)
+        monkeypatch.setattr("decentralized.training.scoring.stage1.has_room_for_states", lambda *_: False)
     for method in ("cascade", "dice", "delete", "if", "random"):
         flags = "--memory_gb", memory, "--no-control", "--epochs", "4", "--selection", "top"
         prune(tmp_path, "--pruning_algorithm", method, *flags)
@@ -222,7 +228,7 @@ def test_the_bar_of_cascade_ends_where_it_says(tmp_path, monkeypatch, memory, sn
 
 
 def test_testing_many_workers_shows_a_bar(tmp_path, monkeypatch, capsys, terminal):
-    monkeypatch.setattr("training.ending.LONG_TEST", 100)
+    monkeypatch.setattr("decentralized.training.ending.LONG_TEST", 100)
     words = [w for w in arguments(tmp_path) if w != "--quiet"]
     assert main.main(words) == 0
     assert "testing: 100%" in capsys.readouterr().err

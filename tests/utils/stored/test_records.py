@@ -326,11 +326,6 @@ def test_records_are_read_by_the_folder_of_their_stage(tmp_path):
         records.read_summary(tmp_path)
     write_json(tmp_path / "summary.json", {"name": "summary"})
     assert records.read_summary(tmp_path) == {"name": "summary"}
-    write_json(tmp_path / "topology.json", {"mode": "ring", "num_workers": 1})
-    with pytest.raises(UsageError, match="topology.json is damaged .*'matrices' is missing"):
-        records.read_topology(tmp_path)
-    write_json(tmp_path / "topology.json", {"mode": "ring", "num_workers": 1, "matrices": []})
-    assert records.read_topology(tmp_path)["num_workers"] == 1
 
 
 def test_records_is_a_leaf():

@@ -13,7 +13,7 @@ from matplotlib.figure import Figure
 from matplotlib.image import imread
 
 from decentralized.utils.errors import UsageError
-from decentralized.visualization import plot_utils
+from decentralized.visualization import plot_command
 from decentralized.visualization.drawing.paper_figure import find_panels, fit_figure
 from decentralized.visualization.drawing.style import save, style
 from decentralized.visualization.plots.figures import list_figures
@@ -66,7 +66,7 @@ def test_a_pdf_holds_its_text_in_fonts_that_journals_take(finished_run, tmp_path
 def test_the_command_writes_the_chosen_panels_and_titles(finished_run, tmp_path, capsys):
     path = tmp_path / "a.svg"
     words = [str(finished_run), "--out", str(path), "--plot", "training", "--panels", "2", "--title", "My $run"]
-    assert plot_utils.main(words) == 0 and capsys.readouterr().out == f"{path}\n"
+    assert plot_command.main(words) == 0 and capsys.readouterr().out == f"{path}\n"
     texts = ["".join(text.itertext()) for text in ElementTree.parse(path).iter("{http://www.w3.org/2000/svg}text")]
     assert "My $run" in texts and "round" in texts
     assert not any("Loss" in text or "cross-entropy" in text or "training" in text for text in texts)
@@ -76,7 +76,7 @@ def test_the_command_writes_the_chosen_panels_and_titles(finished_run, tmp_path,
 @pytest.mark.pixels
 def test_several_figures_get_files_of_their_own(finished_run, tmp_path, capsys):
     words = [str(finished_run), "--plot", "training", "class_mix", "--title", "", "--width", "3", "--height", "2"]
-    assert plot_utils.main([*words, "--out", str(tmp_path / "f.png")]) == 0
+    assert plot_command.main([*words, "--out", str(tmp_path / "f.png")]) == 0
     assert [Path(line).name for line in capsys.readouterr().out.split()] == ["f_training.png", "f_class_mix.png"]
     assert imread(tmp_path / "f_class_mix.png").shape[:2] == (300, 450)
 
@@ -115,9 +115,9 @@ def test_titles(finished_run):
 @pytest.mark.pixels
 def test_a_sheet_has_the_names_that_were_given(finished_run, copy_run, tmp_path, capsys):
     words = [str(finished_run), str(copy_run(finished_run, "other")), "--out", str(tmp_path / "ab.pdf")]
-    assert plot_utils.main([*words, "--names", "my run", "baseline"]) == 0
+    assert plot_command.main([*words, "--names", "my run", "baseline"]) == 0
     assert {"my run", "baseline"} <= set(read_pdf(tmp_path / "ab.pdf").splitlines())
-    assert plot_utils.main([*words, "--names", "one"]) == 2
+    assert plot_command.main([*words, "--names", "one"]) == 2
     assert "a different name for each of the 2 runs" in capsys.readouterr().err
 
 
@@ -131,6 +131,6 @@ def test_a_sheet_has_the_names_that_were_given(finished_run, copy_run, tmp_path,
 @pytest.mark.pixels
 def test_refusals_are_one_line(finished_run, words, said, capsys, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
-    assert plot_utils.main([str(finished_run), *words]) == 2
+    assert plot_command.main([str(finished_run), *words]) == 2
     error = capsys.readouterr().err
     assert said in error and error.count("\n") == 1 and not list(tmp_path.iterdir())

@@ -7,7 +7,7 @@ import pytest
 from matplotlib.image import imread
 
 from decentralized.utils.stored.run_files import UsageError, read_metrics, write_json, write_predictions
-from decentralized.visualization import plot_utils
+from decentralized.visualization import plot_command
 from decentralized.visualization.drawing.paper_figure import fit_figure
 from decentralized.visualization.drawing.style import BLUE, GREY, RED
 from decentralized.visualization.plots.figures import plot_folder
@@ -157,7 +157,7 @@ def test_the_command_draws_them_all_again_and_passes_over_old_records(folder, ca
     old = record("delete")
     del old["runs"]
     write_json(folder / "comparison_delete_0.5.json", old)
-    assert plot_utils.main([str(folder)]) == 0
+    assert plot_command.main([str(folder)]) == 0
     said = capsys.readouterr().out.splitlines()
     names = [line.rpartition("/")[2] for line in said]
     assert names[0] == "loss.png" and names[-2:] == ["comparison.png", "comparison_if_0.8.png"]

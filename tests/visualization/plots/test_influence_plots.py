@@ -134,7 +134,7 @@ def test_degenerate_scores_are_drawn(scores_n):
 def test_the_bad_samples_are_found_by_id(run_dir, tmp_path, monkeypatch):
     drawn = {}
     monkeypatch.setattr(
-        "visualization.score_plots.draw_scores",
+        "decentralized.visualization.plots.score_plots.draw_scores",
         lambda *a, **k: drawn.update(k, classes=a[1]) or Figure(),
     )
     scores, stage1 = run_dir / "influence" / "dice.zarr", tmp_path / "stage1"

@@ -19,11 +19,11 @@ from decentralized.utils.stored.run_files import (
     write_partition,
     write_predictions,
 )
-from decentralized.visualization import plot_utils
+from decentralized.visualization import plot_command
 from decentralized.visualization.drawing.measures import ACCURACY, LOSSES, Measure, Shown, read_shown, shown_of
 from decentralized.visualization.plots.audit_plots import draw_audit, draw_sweep
 from decentralized.visualization.plots.contact_sheet import draw_contact_sheet
-from decentralized.visualization.plots.figures import plot_folder
+from decentralized.visualization.plots.figures import plot_folder, plot_run
 from decentralized.visualization.plots.prediction_plots import draw_areas, draw_predicted
 from decentralized.visualization.plots.pruning_plots import Stage, draw_all_comparisons, draw_comparison, prunings
 from decentralized.visualization.plots.several_runs import (
@@ -127,7 +127,7 @@ def test_the_better_worker_is_the_brighter_one(tmp_path):
 @pytest.mark.parametrize("kind", KINDS)
 def test_a_run_is_drawn_with_the_picture_of_its_task(tmp_path, kind, capsys):
     stage = make_stage(tmp_path / "run" / "stage1", kind)
-    assert plot_utils.main([str(tmp_path / "run")]) == 0
+    assert plot_command.main([str(tmp_path / "run")]) == 0
     own = {"regression": "predictions", "multilabel": "auroc"}[kind]
     names = {path.stem for path in (stage / "plots").iterdir()}
     assert names == {"overview", "training", "consensus_distance", "class_mix", "topology", own}
@@ -257,7 +257,7 @@ def test_predictions_of_another_shape_are_damaged(tmp_path):
     stage = make_stage(tmp_path / "stage1")
     write_predictions(stage, np.zeros((3, 2, 2)), np.zeros((3, 1)))
     with pytest.raises(UsageError, match="predictions.npz is damaged"):
-        plot_utils.plot_run(stage)
+        plot_run(stage)
 
 
 @pytest.mark.slow
