@@ -13,20 +13,27 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any, Protocol
 
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.shell_words import quote_word
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.formats import FORMAT
 
-if TYPE_CHECKING:
-    from decentralized.peers.team_file import Team
-
 FIRST_CONTINUED = 17
 FIRST_ALIKE = 18  # from this format on, --amp and prunings are as in this version
 LAST_WITH_RULES = 18  # up to this format, the reading of tables and texts named the format
 WARNING = "warning: "
+
+
+class Team(Protocol):
+    """Say what is read here of a team's file (team_file.py)."""
+
+    @property
+    def path(self) -> Any: ...
+
+    @property
+    def terms(self) -> Any: ...
 
 
 def check_team_goes_on(team: Team, folder: Path | None = None) -> None:

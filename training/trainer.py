@@ -50,7 +50,7 @@ from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_files import read_result
 from decentralized.utils.stored.stopwatch import TRAINING, count_time
 from decentralized.utils.stored.upgrade import upgrade_trainer_state
-from decentralized.workers.evaluation import measure_outputs
+from decentralized.workers.evaluation import evenly_spread, measure_outputs
 from decentralized.workers.parallel.stages import bytes_a_sample
 from decentralized.workers.worker_vision import Fleet
 
@@ -339,7 +339,7 @@ class Trainer:
             of_model = self.fleet.evaluate(samples, ids_m, model_1D, progress=progress) if self.has_consensus else {}
         of_each = of_model
         if not self.shared:
-            ids_m = evaluation_plan.evenly_spread(ids_m, most_of_workers)
+            ids_m = evenly_spread(ids_m, most_of_workers)
             common = self.done == 0 and len(self.job.initial_ND) == 1  # they are all the same
             rows_RD = self.fleet.rows_RD[:1] if common else None
             of_each = self.fleet.evaluate(samples, ids_m, rows_RD, progress=progress)

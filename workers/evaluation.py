@@ -122,3 +122,9 @@ def _evaluate(
         return [torch.cat(results[i : i + len(chunks)]) for i in range(0, len(results), len(chunks))]
 
     return devices.halve_until_fit(run_all, batch_size)
+
+
+def evenly_spread(ids_n: Tensor, most: int) -> Tensor:
+    """At most this number of the ids, as evenly spread as can be."""
+    count = min(most, len(ids_n))
+    return ids_n[torch.arange(count) * len(ids_n) // count]

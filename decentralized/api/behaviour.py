@@ -25,9 +25,8 @@ from torch import Tensor
 from decentralized.api.inputs.sample_records import keep_random_state
 from decentralized.api.sketches import Figure, digest_exactly, sketch_numbers
 from decentralized.training.core.prepared_job import Job
-from decentralized.training.measuring.evaluation_plan import evenly_spread
 from decentralized.training.protocols import Protocol, load_protocol
-from decentralized.workers.evaluation import compute_outputs
+from decentralized.workers.evaluation import compute_outputs, evenly_spread
 from decentralized.workers.worker_vision import Fleet
 
 RECORD = "behaviour"  # its key in the record of a run

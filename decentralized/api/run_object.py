@@ -72,7 +72,7 @@ from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.origin_names import DEFAULT, UNKNOWN
 from decentralized.utils.stored.run_files import read_json, read_metrics, read_partition, read_result
 from decentralized.utils.stored.run_result import Result
-from decentralized.utils.stored.score_files import read_scores
+from decentralized.utils.stored.score_files import find_current_scores, is_outdated, read_scores
 from decentralized.utils.stored.stage_folders import is_stage, seeds_of, stages_of
 from decentralized.utils.stored.tensor_files import read_tensors
 from decentralized.utils.stored.upgrade import read_run_config
@@ -368,11 +368,9 @@ class Run:
                 scores_n = stage1.scores(method)[0].numpy()
                 ids = stage1.job.train_ids.numpy()
         except CannotGoOn:
-            path = RunFolder(self.folder).locate_scores(method)
-            if flags.keys() - {"quiet"} or not path.is_dir():
+            if flags.keys() - {"quiet"} or (stored := self._read_stored_scores(method)) is None:
                 raise
-            stored = read_scores(path)
-            return pd.Series(stored["scores"], pd.Index(stored["sample_id"], name="sample_id"), name=method)
+            return stored
         if method.removesuffix("_own") in BASELINES:
             method = method.removesuffix("_own")
         return self._name_scores(scores_n[None], ids).iloc[0].rename(method)
@@ -391,6 +389,16 @@ class Run:
             table.index = pd.Index(queries.names, name="query")
             table.attrs = {"method": stage1.label(method), "quantity": name_quantity(stage1, method)}
         return table
+
+    def _read_stored_scores(self, method: str) -> pd.Series | None:
+        """Return the stored scores of a method by sample id, without the run's data. None if none are sound."""
+        path = RunFolder(self.folder).locate_scores(method)
+        if not path.is_dir():
+            return None
+        stored = read_scores(find_current_scores(path, self.config))
+        if is_outdated(stored["settings"], self.config):
+            return None
+        return pd.Series(stored["scores"], pd.Index(stored["sample_id"], name="sample_id"), name=method)
 
     def _name_scores(self, scores_Qn: np.ndarray, ids: np.ndarray) -> pd.DataFrame:
         """Return the scores of these samples, with a column for each row of the program's data."""

@@ -24,7 +24,7 @@ from decentralized.utils.errors import UsageError
 from decentralized.utils.process.shell_words import quote_word
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_files import read_json, read_record
-from decentralized.utils.stored.score_files import is_outdated, read_scores
+from decentralized.utils.stored.score_files import find_current_scores, is_outdated, read_scores
 
 Condition = Callable[[bool, str], None]
 SCORES = ("cascade", "dice", "delete", "if")
@@ -99,11 +99,11 @@ def of_scores(
     folder: Path, method: str, run: str, condition: Condition, min_lds: float
 ) -> tuple[np.ndarray, dict[str, Any]]:
     """Scores summed by worker, and their audit."""
-    scores_path = RunFolder(folder).locate_scores(method)
+    config = read_record(RunFolder(folder).stage1.config_path, "config")["config"]
+    scores_path = find_current_scores(RunFolder(folder).locate_scores(method), config)
     found = read_scores(scores_path)
     if found["settings"].get("run") != run:
         raise UsageError(f"{scores_path} contains scores of a different run: compute them with main_pruned.py.")
-    config = read_record(RunFolder(folder).stage1.config_path, "config")["config"]
     values_N = np.bincount(found["worker"], found["scores"], minlength=config["num_workers"])
     path = RunFolder(folder).audit_path
     record = read_json(path) if path.exists() else {"methods": {}}

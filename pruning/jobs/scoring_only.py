@@ -7,6 +7,7 @@ from pathlib import Path
 from typing import Any
 
 from decentralized.pruning.outputs.score_table import join_score_tables, write_score_table
+from decentralized.training.scoring.method_limits import reads_last_model
 from decentralized.training.scoring.scoring_needs import plan_for_methods
 from decentralized.training.scoring.stage1 import open_stage1, run_stage1
 from decentralized.utils.config.conditions import check_given, check_options
@@ -34,7 +35,8 @@ def score_seed(config: PruningConfig, methods: list[str]) -> dict[str, Any]:
     config = plan_for_methods(config, methods)
     if config.overwrite and not config.stage1_dir:
         run_stage1(config)
-    stage1 = open_stage1(config)
+    is_replayed = not all(reads_last_model(method, vars(config)) for method in methods)
+    stage1 = open_stage1(config, is_replayed=is_replayed)
     print_stage1(config, stage1.summary)
     for method in methods:
         stage1.scores(method)

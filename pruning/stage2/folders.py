@@ -36,6 +36,7 @@ from decentralized.utils.process.progress import say
 from decentralized.utils.registry import AUTO, Share, get_selection_entry
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_files import read_json, write_json
+from decentralized.utils.stored.upgrade import is_older
 
 SMALL_SHARE = 0.2  # of pruning/jobs/small_share.py
 OF_CODE = ("code", "rule")  # the digests of the user's method and selection that last chose the samples of a pruning
@@ -239,6 +240,8 @@ def is_already_trained(config: PruningConfig, run_dir: Path, pruning: dict[str, 
     if not stored_run.is_continued(config, run_dir):
         return False
     record = stored_run.read_run_record(run_dir)
+    if is_older(record) and stored_run.list_other_settings(config, record):  # such as the form of its list of samples
+        raise UsageError(f"an older version has pruned {run_dir} with other settings: replace it with --overwrite.")
     stored_run.compare_settings(config, run_dir, record)  # epochs too: a finished stage 2 gets no more
     return folder.is_finished
 

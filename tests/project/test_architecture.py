@@ -50,6 +50,7 @@ LAYER_OF_FILE = {  # files that lie where readers look for them, and count as pa
     "utils/influence.py": "attribution", "visualization/plot_utils.py": "visualization/plots",
     "pruning/choosing/selections.py": "training/scoring",  # Stage1.selection asks it
     "pruning/choosing/kept_samples.py": "pruning/stage2",
+    "peers/upgrade.py": "peers/links", "peers/owner_state.py": "peers/exchange",  # the steps of a team ask them
     "decentralized/module_finder.py": "utils",  # python -m needs it before any package
 }  # fmt: skip
 # Of these names the folder says which file is meant.

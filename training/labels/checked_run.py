@@ -17,7 +17,7 @@ from decentralized.attribution.method import Options
 from decentralized.data.core.batches import FeatureSamples
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.labels.label_noise import OtherOwners
-from decentralized.training.measuring.evaluation_plan import evenly_spread, is_large_run
+from decentralized.training.measuring.evaluation_plan import is_large_run
 from decentralized.training.measuring.run_length import get_asked_epochs
 from decentralized.training.protocols import load_protocol
 from decentralized.training.scoring.score_cache import locate_folds
@@ -26,6 +26,7 @@ from decentralized.training.storage import checkpoint
 from decentralized.training.storage.kept_models import choose_rounds, read_model
 from decentralized.utils.process.progress import bar
 from decentralized.utils.registry import DEEP_METHOD
+from decentralized.workers.evaluation import evenly_spread
 from decentralized.workers.worker_vision import Fleet
 
 SHORT_TRAINING = 10  # epochs

@@ -106,12 +106,6 @@ def allowed_passes(training: float, products: int) -> float:
     return max(SHARE * training, min(SHARE_OF_SHORT_RUNS * training, short))
 
 
-def evenly_spread(ids_n: Tensor, most: int) -> Tensor:
-    """At most this number of the ids, as evenly spread as can be."""
-    count = min(most, len(ids_n))
-    return ids_n[torch.arange(count) * len(ids_n) // count]
-
-
 def _part(allowed: float, workers: int, samples: int, least: int = LEAST_SAMPLES) -> int:
     """On how many of the ``samples`` each worker is evaluated."""
     if workers == 0:

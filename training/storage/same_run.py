@@ -23,7 +23,6 @@ from torch import Tensor
 
 from decentralized.data.fingerprint import data_differences
 from decentralized.training.core.prepared_job import Job
-from decentralized.training.measuring.evaluation_plan import evenly_spread
 from decentralized.training.protocols import load_protocol
 from decentralized.training.storage import checkpoint
 from decentralized.training.storage.stored_run import (
@@ -40,7 +39,7 @@ from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.formats import FORMAT
 from decentralized.utils.stored.run_files import read_json, read_result, write_json
 from decentralized.utils.stored.upgrade import is_older
-from decentralized.workers.evaluation import evaluate_rows
+from decentralized.workers.evaluation import evaluate_rows, evenly_spread
 from decentralized.workers.parallel import distributed
 
 # Relative to the norm of a worker's parameters. Among the archived runs, rounding moves a replay by at most 2e-7, and

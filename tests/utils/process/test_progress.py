@@ -20,13 +20,13 @@ from decentralized.training.measuring.evaluation_plan import (
     SHARE_OF_SHORT_RUNS,
     SHORT,
     SHORT_PRODUCTS,
-    evenly_spread,
     plan_evaluations,
 )
 from decentralized.training.scoring import score_cache
 from decentralized.utils.process import progress
 from decentralized.utils.process.command import command as as_command
 from decentralized.utils.process.progress import bar, within
+from decentralized.workers.evaluation import evenly_spread
 from tests import command
 from tests.command import arguments, prune, train
 
