@@ -2,6 +2,7 @@
 
     stage2_plan.py       begin here: the plan of a training, and how its controls differ
     stage2_course.py     its start, length and schedule
+    fallback.py          when --train_ratio auto hands back stage 1
 
 Real owners carry out that plan in peers/pruning/. A simulation does so here:
 
