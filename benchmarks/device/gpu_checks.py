@@ -29,6 +29,7 @@ from decentralized.benchmarks.common import MIB, Probe, median_ratio, take_turns
 from decentralized.benchmarks.device.gpu_probes import (
     DATA,
     agreement,
+    averaging_error,
     bytes_moved,
     cascade_scores,
     command_times,
@@ -115,6 +116,12 @@ def pair_figure(what: str, answers: dict[str, dict[str, Any]]) -> dict[str, Any]
     worst = torch.tensor([a["distance"] for a in answers.values()], dtype=torch.float64).max().item()
     same = [data for data, answer in answers.items() if answer["same_bits"]]
     return figure(what, worst, "distance", data=list(answers), same_bits=same)
+
+
+def check_averaging(task: Task) -> Figures:
+    """Average equal rows in float32, which must keep them, although the program has asked for TensorFloat-32."""
+    with Probe(averaging_error, task.device) as probe:
+        yield figure("change of equal rows by averaging in float32", probe(), "averaging")
 
 
 def compare_precisions(task: Task) -> Figures:
@@ -326,6 +333,7 @@ CHECKS = [
     Check("correctness-mlp", partial(correctness, network="mlp"), 120, on_cpu=True),
     Check("correctness-cnn", partial(correctness, network="cnn"), 120, on_cpu=True),
     Check("correctness-batchnorm", partial(correctness, network="batchnorm"), 120, on_cpu=True),
+    Check("correctness-averaging", check_averaging, 30, on_cpu=True),
     Check("correctness-amp", compare_precisions, 120, on_cpu=True),
     Check("synchronizations", waiting, 60),
     Check("speed-resnet18", partial(against_one_model, amp=False), 75),

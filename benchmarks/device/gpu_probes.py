@@ -41,6 +41,8 @@ from decentralized.training import trainer as training_trainer
 from decentralized.training.measuring import round_losses as training_round_losses
 from decentralized.training.protocols.gossip import Gossip
 from decentralized.training.scoring.recorded_run import RecordedRun
+from decentralized.training.setup.build import build
+from decentralized.utils.args import Config
 from decentralized.utils.errors import choose
 from decentralized.workers.mixing import is_average
 from decentralized.workers.worker_vision import Fleet
@@ -197,6 +199,20 @@ def synchronizations(model: str, engine: str, device: str) -> Callable[[str], di
 
 
 # ---- gossip --------------------------------------------------------------------------------------------------
+
+
+def averaging_error(device: str) -> Callable[[], float]:
+    """Return a function that averages rows of ones on a ring, and returns their largest change."""
+    torch.set_float32_matmul_precision("high")
+    job = build(Config(model="mlp", num_workers=16, device=device, quiet=True))
+
+    def measure() -> float:
+        fleet = job.make_fleet()
+        fleet.rows_RD.fill_(1.0)
+        fleet.mix(job.topology.mixing(0))
+        return (fleet.rows_RD - 1).abs().max().item()
+
+    return measure
 
 
 def gossip_times(setting: Setting, num_workers: int) -> Callable[[str, float], float]:

@@ -35,6 +35,7 @@ GPU_BARS = (  # there the limit is one model at the joint batch, and plain is a 
 )
 CERTIFICATE = {  # what ``benchmarks.device.gpu`` asks of a GPU: (bound, whether the figure must stay below it)
     "distance": (1e-9, True),  # float64, as a share of the largest entry
+    "averaging": (1e-5, True),  # TensorFloat-32 gives 2e-4
     "amp_accuracy": (0.03, True),  # the difference to float32
     "amp_loss": (0.05, True),
     "left": (1.0, True),  # MiB

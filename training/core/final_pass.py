@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import contextlib
 import copy
+import re
 import threading
 from collections.abc import Iterator
 from typing import Any, NamedTuple
@@ -21,9 +22,12 @@ from decentralized.training.core.prepared_job import Job
 from decentralized.utils.digest import digest_tensors
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.devices import halve_until_fit, mix_precision, send, suspend_autocast
+from decentralized.utils.process.progress import say_once
 from decentralized.workers.derivatives import piece_size
 
 KEPT_PASSES = "passes of the final model"
+# How PyTorch says that a network has joined the last layer's float32 with bfloat16. It has no type for that error.
+MIXED_TYPES = re.compile(r"BFloat16.*\b[Ff]loat\b|\b[Ff]loat\b.*BFloat16|dtype to be equal")
 
 
 class Pass(NamedTuple):
@@ -67,10 +71,15 @@ def compute_pass(job: Job, network: nn.Module, samples: Samples, ids_m: Tensor, 
 
     Under ``--amp``, the layers before the last one compute in bfloat16. Both results are in float32."""
     if job.config.has_bfloat16_features and job.frozen is None:
-        # A network that cannot go on from float32 outputs of its last layer gets the plain pass.
-        with contextlib.suppress(RuntimeError), keep_head_in_float32(network):
-            features_mF, outputs_mC = pass_samples(job, network, samples, ids_m, has_features, is_mixed=True)
+        try:
+            with keep_head_in_float32(network):
+                features_mF, outputs_mC = pass_samples(job, network, samples, ids_m, has_features, is_mixed=True)
             return Pass(None if features_mF is None else features_mF.float(), outputs_mC.float())
+        except RuntimeError as error:
+            if not MIXED_TYPES.search(str(error)):
+                raise
+        if not job.config.quiet:
+            say_once("the final features are computed in float32, because the network needs one precision throughout")
     return pass_samples(job, network, samples, ids_m, has_features, is_mixed=False)
 
 

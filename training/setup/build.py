@@ -45,7 +45,7 @@ from decentralized.training.setup.execution import (
     make_optimizer,
     warn_of_emulated_amp,
 )
-from decentralized.training.setup.mixed_precision import avoid_missing_lstm_kernel, warn_of_slow_amp
+from decentralized.training.setup.mixed_precision import avoid_missing_kernels, warn_of_slow_amp
 from decentralized.training.setup.privacy import by_chance, make_private, privacy_of
 from decentralized.training.setup.stage_plan import record_of, stages_of
 from decentralized.training.setup.start_weights import keep_outputs, lengthen_texts, load_weights, start_new_head
@@ -123,7 +123,7 @@ def build_on_split(
     for model in models:
         in_precision(model, samples.dtype)
     if device.type == "cpu":
-        avoid_missing_lstm_kernel(config, models[0])
+        avoid_missing_kernels(config, models[0])
         warn_of_slow_amp(config, models[0])
     pixels: Any = getattr(models[0], "pixels", None)  # by which the data were normalized that its weights come from
     if config.pretrained and config.scale and pixels is not None and start is None:

@@ -18,7 +18,7 @@ from decentralized.training.protocols import load_protocol
 from decentralized.utils.args import Config
 from decentralized.utils.errors import UsageError, name_flag
 from decentralized.utils.process.command import undo_at_end
-from decentralized.utils.process.devices import make_cudnn_deterministic, set_tf32
+from decentralized.utils.process.devices import keep_products_exact, make_cudnn_deterministic, set_tf32
 from decentralized.utils.process.machine import cores
 from decentralized.utils.registry import OPTIMIZERS, load
 from decentralized.workers.engines.engine import IN_PARTS, Engine, cuts_batches
@@ -40,6 +40,7 @@ def configure_torch(config: Config) -> None:
     undo_at_end(partial(torch.set_num_threads, torch.get_num_threads()))
     torch.set_num_threads(1)  # workers run in parallel, operators do not: two OpenMP threads spin
     set_tf32(config.tf32)
+    keep_products_exact()
     make_cudnn_deterministic()
     undo_at_end(partial(torch.backends.mha.set_fastpath_enabled, torch.backends.mha.get_fastpath_enabled()))
     torch.backends.mha.set_fastpath_enabled(False)  # attention's kernel for evaluation has no derivative

@@ -111,8 +111,8 @@ class MachineFlags:
         changes_results=False, marks="own", common=True,
     )
     amp: bool = flag(
-        False, help="train and compute features in mixed precision with bfloat16. This is faster on recent GPUs and on "
-        "processors with AMX, and slower on most others", when=FLOAT32,
+        False, help="train and compute features in mixed precision with bfloat16. This is faster on recent GPUs, on "
+        "processors with AMX and on AMD's since Zen 4, and slower on most others", when=FLOAT32,
     )
     tf32: bool = flag(
         True, help="allow TensorFloat-32 for convolutions on a GPU, which is faster and less precise than float32",

@@ -3,7 +3,10 @@
 from __future__ import annotations
 
 import os
+import platform
 from enum import Enum
+from pathlib import Path
+from typing import NamedTuple
 
 import torch
 
@@ -14,31 +17,60 @@ class Support(Enum):
     """Name the kernels that multiply in bfloat16, from the fastest to the slowest."""
 
     AMX = "AMX"
+    AMD = "AMD's bfloat16 instructions"
     NATIVE = "bfloat16 instructions without AMX"
     EMULATED = "emulated by oneDNN"
+    FORWARD_ONLY = "oneDNN has no kernels for gradients"
     FALLBACK = "without oneDNN"
+
+
+class Processor(NamedTuple):
+    """Say what a processor has for bfloat16."""
+
+    has_amx: bool = False
+    has_instructions: bool = False
+    is_amd: bool = False
+    is_avx2_only: bool = False
 
 
 def find_support() -> Support:
     """Return the best kernels for bfloat16 that PyTorch will use on this CPU."""
-    # oneDNN also says yes on plain AVX-512, where it emulates the instructions.
+    # oneDNN also says yes on plain AVX-512, where it emulates the instructions, and on Lunar Lake and Arrow Lake.
     if not torch.backends.mkldnn.is_available() or not torch.ops.mkldnn._is_mkldnn_bf16_supported():
         return Support.FALLBACK
-    has_amx, has_instructions = read_capabilities()
+    processor = read_processor()
     limit = next((os.environ[name].upper() for name in ISA_VARIABLES if os.environ.get(name)), "ALL")
+    if processor.is_avx2_only or limit.startswith("AVX2"):
+        return Support.FORWARD_ONLY
     allows_amx = limit in ("ALL", "DEFAULT") or "AMX" in limit
-    if has_amx and allows_amx:
+    if processor.has_amx and allows_amx:
         return Support.AMX
-    if has_instructions and limit not in ("AVX512_CORE", "AVX512_CORE_VNNI"):
-        return Support.NATIVE
+    if processor.has_instructions and limit not in ("AVX512_CORE", "AVX512_CORE_VNNI"):
+        return Support.AMD if processor.is_amd else Support.NATIVE
     return Support.EMULATED
 
 
-def read_capabilities() -> tuple[bool, bool]:
-    """Return whether the processor has AMX, and whether it has other instructions for bfloat16."""
+def read_processor() -> Processor:
+    """Return what PyTorch knows of this processor."""
     if hasattr(torch.cpu, "get_capabilities"):  # from PyTorch 2.11 on
         capabilities = torch.cpu.get_capabilities()
-        return bool(capabilities.get("amx_bf16")), bool(capabilities.get("avx512_bf16") or capabilities.get("bf16"))
-    has_amx = getattr(torch.cpu, "_is_amx_tile_supported", lambda: False)()
-    has_instructions = getattr(torch.cpu, "_is_avx512_bf16_supported", lambda: False)()
-    return has_amx, has_instructions
+        return Processor(
+            has_amx=bool(capabilities.get("amx_bf16")),
+            has_instructions=bool(capabilities.get("avx512_bf16") or capabilities.get("bf16")),
+            is_amd="AMD" in capabilities.get("cpu_name", ""),
+            is_avx2_only=bool(capabilities.get("avx2")) and not capabilities.get("avx512_f"),
+        )
+    return Processor(
+        has_amx=getattr(torch.cpu, "_is_amx_tile_supported", lambda: False)(),
+        has_instructions=getattr(torch.cpu, "_is_avx512_bf16_supported", lambda: False)(),
+        is_amd="AMD" in describe_cpu(),
+        is_avx2_only=torch.backends.cpu.get_cpu_capability() == "AVX2",
+    )
+
+
+def describe_cpu() -> str:
+    """Return the system's text about the processor, which names its maker."""
+    try:
+        return Path("/proc/cpuinfo").read_text(encoding="utf-8")
+    except OSError:  # not Linux
+        return platform.processor()

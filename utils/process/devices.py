@@ -102,6 +102,18 @@ def set_tf32(is_allowed: bool) -> None:
     cudnn.conv.fp32_precision = cudnn.rnn.fp32_precision = "tf32" if is_allowed else "ieee"
 
 
+def keep_products_exact() -> None:
+    """Multiply matrices in full float32, whatever the calling program or NVIDIA's containers have set.
+
+    Workers average by a product. In TensorFloat-32, a ring's weights add up to 0.9998, and each round shrinks the model.
+    """
+    for products in (torch.backends.cuda.matmul, torch.backends.mkldnn.matmul):  # type: ignore[attr-defined]
+        undo_at_end(partial(setattr, products, "fp32_precision", products.fp32_precision))
+    with contextlib.suppress(RuntimeError):  # the program has set only the newer switches
+        undo_at_end(partial(torch.set_float32_matmul_precision, torch.get_float32_matmul_precision()))
+    torch.set_float32_matmul_precision("highest")
+
+
 def is_out_of_memory(error: Exception) -> bool:
     """Return whether a GPU has run out of memory. Apple's raise a plain RuntimeError."""
     return isinstance(error, torch.OutOfMemoryError) or "MPS backend out of memory" in str(error)

@@ -18,12 +18,13 @@ from decentralized.networks import head
 from decentralized.training.core.final_pass import attach_network, compute_pass
 from decentralized.training.run_start import describe_slow_training, introduce_run
 from decentralized.training.setup.build import build
-from decentralized.training.setup.mixed_precision import avoid_missing_lstm_kernel
+from decentralized.training.setup.mixed_precision import avoid_missing_kernels
 from decentralized.utils.args import Config
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.process import bfloat16
-from decentralized.utils.process.bfloat16 import Support
+from decentralized.utils.process.bfloat16 import Processor, Support
 from decentralized.utils.process.command import restore_settings
+from decentralized.utils.process.devices import keep_products_exact
 from decentralized.utils.registry import NETWORKS
 from tests import ROOT
 from tests.command import LONGER, arguments, load, prune, same_tensors, train, train_until_killed
@@ -107,7 +108,11 @@ def assign_outputs(layer, features):
     return outputs
 
 
-@pytest.mark.parametrize("end", [lambda f, x: f(x, 4.0), lambda f, x: f(x, scale=4.0), assign_outputs])
+def scatter_outputs(layer, features):
+    return features.new_zeros(len(features), 10).scatter(1, torch.arange(10).expand(len(features), 10), layer(features))
+
+
+@pytest.mark.parametrize("end", [lambda f, x: f(x, 4.0), lambda f, x: f(x, scale=4.0), assign_outputs, scatter_outputs])
 def test_the_final_pass_follows_any_use_of_the_last_layer(end):
     job = build(Config(model="mlp", amp=True, **SMALL))
     torch.manual_seed(0)
@@ -115,6 +120,34 @@ def test_the_final_pass_follows_any_use_of_the_last_layer(end):
     expected = network(job.samples.plain(job.train_ids)[0]).detach()
     outputs = compute_pass(job, network, job.samples, job.train_ids).outputs_mC
     torch.testing.assert_close(outputs, expected, atol=0.1, rtol=0.02)
+
+
+def test_the_final_pass_swallows_no_other_error():
+    def fail_in_bfloat16(layer, features):
+        if features.dtype == torch.bfloat16:
+            raise RuntimeError("could not create a primitive")
+        return layer(features)
+
+    job = build(Config(model="mlp", amp=True, **SMALL))
+    with pytest.raises(RuntimeError, match="primitive"):
+        compute_pass(job, OddEnd(fail_in_bfloat16), job.samples, job.train_ids)
+
+
+@pytest.mark.parametrize("precision", ["high", "medium", "only the newer switch"])
+def test_products_are_exact_in_a_run_whatever_the_program_has_set(precision):
+    switches = torch.backends.cuda.matmul, torch.backends.mkldnn.matmul
+    with restore_settings():
+        keep_products_exact()  # which restores the defaults for other tests
+        if precision in ("high", "medium"):
+            torch.set_float32_matmul_precision(precision)
+        else:
+            switches[0].fp32_precision = "tf32"
+        before = [switch.fp32_precision for switch in switches]
+        with restore_settings():
+            build(Config(model="mlp", **SMALL))
+            assert [switch.fp32_precision for switch in switches] == ["ieee", "ieee"]
+            assert not switches[0].allow_tf32 and torch.backends.cudnn.allow_tf32
+        assert [switch.fp32_precision for switch in switches] == before
 
 
 def test_frozen_features_follow_the_flag_and_have_their_own_cache(tmp_path, monkeypatch):
@@ -196,12 +229,20 @@ def test_an_lstm_trains_and_is_scored_on_a_laptop(recurrent, tmp_path):
 
 @pytest.mark.parametrize(
     ("layer", "support", "stays_on"),
-    [(nn.LSTM, Support.FALLBACK, False), (nn.LSTM, Support.EMULATED, True), (nn.GRU, Support.FALLBACK, True)],
+    [
+        (nn.LSTM, Support.FALLBACK, False),
+        (nn.LSTM, Support.EMULATED, True),
+        (nn.GRU, Support.FALLBACK, True),
+        (nn.Conv2d, Support.FORWARD_ONLY, False),
+        (nn.Conv2d, Support.FALLBACK, True),
+    ],
 )
-def test_onednn_is_off_only_for_an_lstm_that_it_cannot_compute(layer, support, stays_on, processor):
+def test_onednn_is_off_only_for_a_layer_that_it_cannot_compute(layer, support, stays_on, processor):
     processor(support)
     with restore_settings():
-        avoid_missing_lstm_kernel(Config(amp=True), nn.Sequential(layer(2, 2)))
+        avoid_missing_kernels(Config(), nn.Sequential(layer(2, 2, 1)))
+        assert torch.backends.mkldnn.enabled
+        avoid_missing_kernels(Config(amp=True), nn.Sequential(layer(2, 2, 1)))
         assert torch.backends.mkldnn.enabled == stays_on
     assert torch.backends.mkldnn.enabled
 
@@ -212,19 +253,24 @@ def test_onednn_is_off_only_for_an_lstm_that_it_cannot_compute(layer, support, s
 @pytest.mark.parametrize(
     ("has_kernels", "capabilities", "limit", "expected"),
     [
-        (True, (True, True), "", Support.AMX),
-        (True, (True, True), "avx512_core_amx", Support.AMX),
-        (True, (True, True), "AVX512_CORE_BF16", Support.NATIVE),
-        (True, (True, True), "AVX512_CORE", Support.EMULATED),
-        (True, (False, True), "", Support.NATIVE),
-        (True, (False, False), "ALL", Support.EMULATED),
-        (False, (True, True), "AVX2", Support.FALLBACK),
+        (True, Processor(True, True), "", Support.AMX),
+        (True, Processor(True, True), "avx512_core_amx", Support.AMX),
+        (True, Processor(True, True), "AVX512_CORE_BF16", Support.NATIVE),
+        (True, Processor(True, True), "AVX512_CORE", Support.EMULATED),
+        (True, Processor(has_instructions=True), "", Support.NATIVE),
+        (True, Processor(has_instructions=True, is_amd=True), "", Support.AMD),
+        (True, Processor(has_instructions=True, is_amd=True), "AVX512_CORE", Support.EMULATED),
+        (False, Processor(is_amd=True, is_avx2_only=True), "", Support.FALLBACK),
+        (True, Processor(is_avx2_only=True), "", Support.FORWARD_ONLY),
+        (True, Processor(True, True), "AVX2_VNNI_2", Support.FORWARD_ONLY),
+        (True, Processor(), "ALL", Support.EMULATED),
+        (False, Processor(True, True), "AVX2", Support.FALLBACK),
     ],
 )
 def test_the_support_follows_the_processor_and_the_limit(has_kernels, capabilities, limit, expected, monkeypatch):
     monkeypatch.setattr(torch.backends.mkldnn, "is_available", lambda: True)
     monkeypatch.setattr(torch.ops.mkldnn, "_is_mkldnn_bf16_supported", lambda: has_kernels, raising=False)
-    monkeypatch.setattr(bfloat16, "read_capabilities", lambda: capabilities)
+    monkeypatch.setattr(bfloat16, "read_processor", lambda: capabilities)
     monkeypatch.setenv("ONEDNN_MAX_CPU_ISA", limit)
     monkeypatch.delenv("DNNL_MAX_CPU_ISA", raising=False)
     assert bfloat16.find_support() is expected
@@ -234,7 +280,20 @@ def test_pytorch_2_10_is_asked_by_its_private_functions(monkeypatch):
     monkeypatch.delattr(torch.cpu, "get_capabilities", raising=False)
     monkeypatch.setattr(torch.cpu, "_is_amx_tile_supported", lambda: True, raising=False)
     monkeypatch.delattr(torch.cpu, "_is_avx512_bf16_supported", raising=False)
-    assert bfloat16.read_capabilities() == (True, False)
+    assert bfloat16.read_processor()[:2] == (True, False)
+
+
+@pytest.mark.parametrize(
+    ("capabilities", "expected"),
+    [
+        ({"cpu_name": "AMD Ryzen 9", "avx2": True, "avx512_f": True, "avx512_bf16": True}, (False, True, True, False)),
+        ({"cpu_name": "Intel Core Ultra 7 258V", "avx2": True, "avx512_f": False}, (False, False, False, True)),
+        ({"cpu_name": "Neoverse V2", "bf16": True}, (False, True, False, False)),
+    ],
+)
+def test_a_processor_is_known_by_its_capabilities(capabilities, expected, monkeypatch):
+    monkeypatch.setattr(torch.cpu, "get_capabilities", lambda: capabilities, raising=False)
+    assert bfloat16.read_processor() == expected
 
 
 @pytest.mark.parametrize(
@@ -245,6 +304,8 @@ def test_pytorch_2_10_is_asked_by_its_private_functions(monkeypatch):
         (Support.NATIVE, {"model": "cnn"}, "no AMX"),
         (Support.AMX, {"model": "mlp"}, "too small"),
         (Support.AMX, {"model": "cnn"}, None),
+        (Support.AMD, {"model": "cnn"}, None),
+        (Support.AMD, {"model": "mlp"}, "too small"),
         (Support.AMX, {"model": "mlp", "check_with": "hf:judge", "wrong_labels": "drop"}, None),
         (Support.FALLBACK, {"model": "cnn", "amp": False}, None),
         (Support.FALLBACK, {"model": "cnn", "dtype": "float64"}, None),
@@ -260,6 +321,7 @@ def test_it_warns_only_where_it_is_slower(support, settings, reason, processor):
     ("support", "settings", "stage", "is_suggested"),
     [
         (Support.AMX, {}, "stage1", True),
+        (Support.AMD, {}, "stage1", True),
         (Support.NATIVE, {}, "stage1", False),
         (Support.AMX, {}, "stage2_if_0.5", False),
         (Support.AMX, {"amp": True}, "stage1", False),
