@@ -16,13 +16,14 @@ from decentralized.visualization.drawing.method_looks import ALL_SAMPLES, Look, 
 from decentralized.visualization.drawing.panel_grid import Names, choose_font_size, rename_curves
 from decentralized.visualization.drawing.paper_figure import ONE_COLUMN
 from decentralized.visualization.drawing.style import styled
-from decentralized.visualization.experiment_results import ALL, Entry, Setting, read_settings
+from decentralized.visualization.experiment_results import ALL, STAGE1, Entry, Setting, read_settings
 from decentralized.visualization.plot_utils import Curve, Panel, choose_loss_kind, draw_setting_panels
 from decentralized.visualization.plots.several_runs import load_final
 from decentralized.visualization.plots.share_curves import Level, ShareCurve, SharePanel, draw_share_panels
 from decentralized.visualization.reading.run_names import name_data_and_network, phrase_flags
 from decentralized.visualization.reading.stage_groups import StageGroup
 
+UNPRUNED = {ALL: None, STAGE1: None, EQUAL_STEPS: "noprune"}  # with the methods of their curves
 MOST_PANELS = 24
 
 
@@ -40,9 +41,9 @@ def draw_experiment(
     for setting, selection in rows[:MOST_PANELS]:
         entries = setting.select_entries(selection)
         groups = {name: StageGroup(entry.stages) for name, entry in entries.items()}
-        methods = {name: entry.method for name, entry in entries.items()} | {ALL: None, EQUAL_STEPS: "noprune"}
+        methods = {name: entry.method for name, entry in entries.items()} | UNPRUNED
         curves = [Curve(labels[name], groups[name].read_curves(), looks[name], methods[name]) for name in groups]
-        loss = read_shown(setting.entries[ALL].stages[0]).loss
+        loss = read_shown(next(iter(entries.values())).stages[0]).loss
         best_kind = choose_loss_kind([lines for curve in curves for lines in curve.seeds])
         test_losses = [load_final(group.stages, loss).mean for group in groups.values()] if best_kind != "test" else []
         title = name_panel(setting.name, setting, selection) if len(rows) > 1 else ""
@@ -98,11 +99,11 @@ def make_share_panel(title: str, rows: Sequence[tuple[Setting, str]], looks: dic
 def style_entries(settings: Sequence[Setting]) -> dict[str, Look]:
     """Return the look of each kind of training, by its label."""
     methods = {entry.label: entry.method for setting in settings for entry in setting.entries.values()}
-    del methods[ALL]
-    if EQUAL_STEPS in methods:
-        methods[EQUAL_STEPS] = "noprune"
+    first = ALL if ALL in methods else STAGE1
+    del methods[first]
+    methods |= {name: "noprune" for name in UNPRUNED if name in methods}
     looks = zip(methods, style_methods(list(methods.values())), strict=True)
-    return {ALL: dict(ALL_SAMPLES), **dict(looks)}
+    return {first: dict(ALL_SAMPLES), **dict(looks)}
 
 
 def name_panel(name: str, setting: Setting, selection: str) -> str:

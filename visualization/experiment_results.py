@@ -25,6 +25,7 @@ from decentralized.utils.stored.schema import Experiment, ExperimentRun, Experim
 from decentralized.visualization.reading.run_names import number_alike, phrase_flags
 
 ALL, RANDOM = "all samples", "random"
+STAGE1 = "stage 1"  # if its network is not that of the other trainings
 
 
 @dataclass

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 
@@ -135,6 +136,10 @@ def list_table_notes(settings: Sequence[Setting], experiment: Experiment) -> lis
     folders = [[stage["folder"] for stage in run["stages"]] for run in experiment["runs"]]
     if unchanged := sum(others.count(first) for first, *others in folders):
         notes.append(f"in {count_noun(unchanged, 'pruning')} nothing was removed, so stage 1 stands for stage 2")
+    fallbacks = Counter(stage["name"] for stage in stages if stage.get("fallbacks"))
+    if fallbacks:
+        prunings = ", ".join(f"{count_noun(count, 'run')} of {name}" for name, count in fallbacks.items())
+        notes.append(f"in {prunings}, {pruning_sentences.describe_fallback('the model on all samples')}")
     if experiment["failed"]:
         notes.append(f"failed and left out: {', '.join(experiment['failed'])}")
     return notes

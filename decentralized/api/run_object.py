@@ -437,8 +437,8 @@ class Run:
         ``method`` is the scoring method, as for :meth:`scores`, and ``keep`` is the share of the samples to keep. The
         new run's ``verdict`` compares it with this run and with random pruning.
 
-        ``keep="auto"`` removes just the harmful samples and the wrong labels. If there are none, nothing is trained,
-        and the result is this run.
+        ``keep="auto"`` removes just the harmful samples and the wrong labels. The result is this run if there are
+        none, or if the new model has a higher validation loss and no clearly higher accuracy.
 
         The default ``selection`` of a classifier is ``"triage"``: it removes these samples first, and keeps a cover of
         the rest. Other tasks use ``"cover"``. You can also pass ``"grow"``, ``"top"``, ``"ccs"`` or
@@ -459,14 +459,16 @@ class Run:
                 advice.append(pruning_sentences.advise_score_control(record | {"control_flags": None}, self.stage))
                 for line in filter(None, [pruning_sentences.describe_growing_cost(record, record["ratio"]), *advice]):
                     say(line)
-            if pruning_sentences.is_unchanged(record):
+            result = pruning_sentences.find_result(record)
+            if result != "stage2":
                 say(record["verdict"])
+            if result == "stage1":
                 return Run(self.stage, self._given, record["verdict"])
             return self._open_stage2(stage1.folder, record)
 
     def _open_stage2(self, folder: Path, record: dict[str, Any]) -> Run:
         """Return the new run of a comparison. If the program has passed its network, store what ``dl.open`` needs."""
-        run = Run(folder / record["runs"]["stage2"][0], self._given, record["verdict"])
+        run = Run(folder / record["runs"][pruning_sentences.find_result(record)][0], self._given, record["verdict"])
         network = run.config["model"]
         if network != self.config["model"] and OF_OBJECT.search(network):
             record_student(network, run.stage)

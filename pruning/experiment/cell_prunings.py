@@ -20,7 +20,7 @@ from decentralized.pruning.outputs.score_table import write_score_table
 from decentralized.pruning.outputs.stage2_results import publish_stage2
 from decentralized.pruning.retraining import Controls, train_and_compare, train_control
 from decentralized.pruning.rules.ties import describe_ties
-from decentralized.pruning.stage2.folders import label_judge, label_share, label_start
+from decentralized.pruning.stage2.folders import label_judge, label_share, name_full_control
 from decentralized.pruning.stage2.placed_plan import derive_full_control, resolve_plan
 from decentralized.pruning.stage2.stage2_course import LENGTH
 from decentralized.pruning.stage2.stage2_record import Stage2, is_distilled, name_judge
@@ -66,12 +66,13 @@ from decentralized.utils.stored.pruning_sentences import (
 from decentralized.utils.stored.run_files import read_partition
 from decentralized.utils.stored.run_result import Metric, Result
 from decentralized.utils.user_code import allow_all, is_own
-from decentralized.visualization.experiment_results import ALL, name_column
+from decentralized.visualization.experiment_results import ALL, STAGE1, name_column
 
 SCORING, EXACT_SCORING = 0.4, 1.5  # the time of a method's scores and selection, roughly, in trainings
 # Of a comparison, the table repeats:
 CAVEATS = (
     "check_failure", "no_harm", "triage", "is_reweighted", "judge", "judge_accuracy", "removed_by", "is_centred",
+    "fallbacks",
 )  # fmt: skip
 
 
@@ -115,7 +116,7 @@ class Prunings:
     def count_trainings(self, config: PruningConfig) -> int:
         """Return how many runs a cell stores."""
         has_own_length = config.is_continued or config.stage2_epochs not in (None, config.epochs)
-        has_equal_steps = config.stage == 2 and config.control and has_own_length
+        has_equal_steps = config.stage == 2 and config.control and (has_own_length or config.has_other_network)
         return 1 + has_equal_steps + len(self.configure(config))
 
     def estimate_cost(self, config: PruningConfig) -> float:
@@ -132,8 +133,7 @@ class Prunings:
         stages = [stage for stage in folder.list_stages() if stage.is_stage2 and stage.is_finished]
         count = int(folder.stage1.is_finished or folder.is_stage2)
         if self.count_trainings(config) > 1 + len(self.configure(config)):
-            name = f"control{label_start(config)}" if config.is_continued else f"epochs{config.stage2_epochs:g}"
-            count += any(f"noprune_{name}" in stage.path.name for stage in stages)
+            count += any(name_full_control(config) in stage.path.name for stage in stages)
         return count + sum(any(is_stage_of(pruning, stage) for stage in stages) for pruning in self.configure(config))
 
     def introduce(self, job: Job) -> None:
@@ -158,7 +158,7 @@ class Prunings:
             for method in self.list_methods(config) if config.stage == 1 else ():
                 stage1.scores(method)
             stages = self.prune_all(stage1)
-        unpruned = describe_stage(ALL, stage1.summary, stage1.run_dir)
+        unpruned = describe_stage(STAGE1 if config.has_other_network else ALL, stage1.summary, stage1.run_dir)
         unpruned["folder"] = os.path.relpath(stage1.run_dir, stage1.folder)  # a stage 2 can be pruned again
         return {
             "metric": vars(Metric.of(stage1.summary)),
@@ -208,7 +208,7 @@ class Prunings:
                 stage |= describe_choice(variant, method, np.concatenate(read_partition(run_dir)))
             stages.append(stage)
         for summary, run_dir in filter(None, on_all_samples.values()):
-            stages.insert(0, describe_stage(EQUAL_STEPS, summary, run_dir))
+            stages.insert(0, describe_stage(ALL if stage1.config.has_other_network else EQUAL_STEPS, summary, run_dir))
             if len(on_all_samples) > 1:  # the shares weight their workers differently
                 stages[0]["for_shares"] = sorted(set(shares_of_control[run_dir]))
         if last is None:

@@ -22,8 +22,9 @@ from decentralized.utils.stored.later_model import locate_new_model
 from decentralized.utils.stored.pruning_sentences import (
     advise_score_control,
     describe_comparison,
+    find_result,
     format_share,
-    is_unchanged,
+    has_fallen_back,
     recommend_stage1,
 )
 from decentralized.utils.stored.run_result import Metric
@@ -71,11 +72,14 @@ def print_comparison(stage1: FinishedRun, comparison: dict[str, Any], smaller: d
 
 def describe_new_model(stage1: FinishedRun, comparison: dict[str, Any]) -> str:
     """Return the line with the folder that predict, export and dl.open take."""
-    return f"model: {stage1.run_dir if is_unchanged(comparison) else locate_new_model(stage1.folder, comparison)}"
+    is_stage1 = find_result(comparison) == "stage1"
+    return f"model: {stage1.run_dir if is_stage1 else locate_new_model(stage1.folder, comparison)}"
 
 
 def describe_setback(stage1: FinishedRun, comparison: dict[str, Any]) -> str:
     """Return a line if the new model is significantly worse than stage 1."""
+    if has_fallen_back(comparison):
+        return ""
     lead = comparison["refits"]["stage2"]["lead"] if comparison.get("refits") else comparison["over_stage1"]
     return recommend_stage1(lead, Metric.of(stage1.summary), stage1.run_dir)
 

@@ -11,7 +11,6 @@ Legend: D floats a row, C classes, A inputs of the last layer, m test samples, s
 
 from __future__ import annotations
 
-import dataclasses
 import operator
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -21,6 +20,7 @@ import torch
 from torch import Tensor
 
 from decentralized.pruning.stage2.losing_groups import list_missed_classes
+from decentralized.pruning.stage2.sample_results import compare_losses, measure_test_losses, open_trainings
 from decentralized.pruning.stage2.stage_comparison import read_sound_predictions, write_comparison
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.labels.checked_run import prepare_check
@@ -28,13 +28,10 @@ from decentralized.training.labels.refit.checked_correction import draw_stand_in
 from decentralized.training.labels.refit.checked_judgement import find_spared, list_fold_groups
 from decentralized.training.labels.refit.layer_inputs import NoLastLayer, read_features, read_layer, replace_layer
 from decentralized.training.measuring.final_result import figures_of, measure_lead, write_model
-from decentralized.training.scoring.stage1 import FinishedRun, read_final_state
-from decentralized.training.setup.build import build
-from decentralized.utils.config.parser import make_config
-from decentralized.utils.config.pruning_flags import PruningConfig
+from decentralized.training.scoring.stage1 import FinishedRun
 from decentralized.utils.process.progress import say
 from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.pruning_sentences import describe_verdict
+from decentralized.utils.stored.pruning_sentences import describe_verdict, find_unpruned
 from decentralized.utils.stored.run_files import (
     read_json,
     write_atomically,
@@ -53,16 +50,19 @@ OF_TRAINING = (
 
 
 class Tested(NamedTuple):
-    """Hold a model, its predictions for the test samples, and its results on them."""
+    """Hold a model, its predictions and losses for the test samples, and its results on them."""
 
     model_1D: Tensor
     predicted_m: np.ndarray
+    losses_m: np.ndarray
     results: dict[str, Any]
 
 
 def add_refits(stage1: FinishedRun, comparison: dict[str, Any]) -> dict[str, Any]:
     """Store both refitted models. Write and return the comparison with them, and with the checked samples alone."""
-    stage2 = open_stage2(stage1, comparison)
+    stages = [stage for stage in ("stage2", find_unpruned(comparison)) if stage in comparison]
+    trainings = [(comparison[stage], stage1.folder / comparison["runs"][stage][0]) for stage in stages]
+    stage2, *unpruned = open_trainings(stage1, *trainings)
     try:
         tested = {
             "alone": refit_model(stage1, is_alone=True),
@@ -84,21 +84,11 @@ def add_refits(stage1: FinishedRun, comparison: dict[str, Any]) -> dict[str, Any
     refits["stage1"]["folder"] = store_refit(stage1, tested["stage1"]).name
     refits["stage2"]["folder"] = store_refit(stage2, tested["stage2"]).name
     comparison = comparison | {"refits": refits, "missed_classes": list_missed_classes(tested["stage2"].results)}
+    if unpruned:
+        comparison |= compare_losses(measure_test_losses(unpruned[0]), tested["stage2"].losses_m)
     comparison["verdict"] = describe_verdict(comparison, Metric.of(stage1.summary))
     write_comparison(stage1.folder, stage2.run_dir, comparison)
     return comparison
-
-
-def open_stage2(stage1: FinishedRun, comparison: dict[str, Any]) -> FinishedRun:
-    """Return the finished stage 2 of a comparison."""
-    run_dir, job = stage1.folder / comparison["runs"]["stage2"][0], stage1.job
-    record = read_json(RunFolder(run_dir).config_path)
-    if "models" in comparison:  # another network
-        config = make_config(PruningConfig, {"config": str(RunFolder(run_dir).config_path), "quiet": True})
-        job = build(dataclasses.replace(config, device=stage1.config.device))
-    job = dataclasses.replace(job, identity=record["identity"])
-    final = read_final_state(run_dir, job, comparison["stage2"])
-    return dataclasses.replace(stage1, run_dir=run_dir, job=job, summary=comparison["stage2"], final=final)
 
 
 def refit_model(run: FinishedRun, is_alone: bool = False) -> Tested:
@@ -126,9 +116,9 @@ def measure_model(job: Job, model_1D: Tensor) -> Tested:
     targets_m = job.dataset.test_targets_m.numpy()
     outputs_1mC = compute_outputs(job.engine, model_1D, samples, torch.arange(len(targets_m)))
     predicted_m = outputs_1mC[0].argmax(1).cpu().numpy()
-    loss = float(samples.task.losses(outputs_1mC, samples.targets_n[None]).mean())
-    results = {"test_accuracy": task.score(predicted_m, targets_m), "test_loss": loss}
-    return Tested(model_1D, predicted_m, results | figures_of(task, predicted_m, targets_m))
+    losses_m = samples.task.losses(outputs_1mC, samples.targets_n[None])[0]
+    results = {"test_accuracy": task.score(predicted_m, targets_m), "test_loss": float(losses_m.mean())}
+    return Tested(model_1D, predicted_m, losses_m.cpu().numpy(), results | figures_of(task, predicted_m, targets_m))
 
 
 def store_refit(run: FinishedRun, refit: Tested) -> Path:

@@ -10,6 +10,8 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any
 
+import numpy as np
+
 from decentralized.attribution.method import get_title
 from decentralized.pruning.stage2.losing_groups import find_losers_over_seeds
 from decentralized.pruning.stage2.stage_comparison import locate_compared, write_comparison
@@ -98,6 +100,12 @@ def merge_comparisons(folder: Path, records: Sequence[dict[str, Any]]) -> dict[s
         record["missed_classes"] = always_missed
     if all("refits" in one for one in records):
         record["refits"] = merge_refits(records)
+    if all("test_losses" in one for one in records):
+        before_S, after_S = np.array([one["test_losses"] for one in records], float).T.tolist()
+        record["test_losses"] = [statistics.fmean(before_S), statistics.fmean(after_S)]
+        record["loss_change"] = subtract_seeds(after_S, before_S, [one.get("loss_change") for one in records]).interval
+    if fallbacks := sum(map(pruning_sentences.has_fallen_back, records)):
+        record["fallbacks"] = fallbacks
     record["verdict"] = pruning_sentences.describe_verdict(record, metric)
     name = locate_compared(folder, min(records, key=pruning_sentences.is_unchanged)).name
     if is_mixed:

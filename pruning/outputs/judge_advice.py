@@ -19,7 +19,7 @@ from decentralized.utils.process.shell_words import quote_word
 from decentralized.utils.stored.cleaned_files import find_unedited
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.later_model import locate_new_model
-from decentralized.utils.stored.pruning_sentences import is_unchanged
+from decentralized.utils.stored.pruning_sentences import find_result
 
 # With these, a new run has the same samples in the same parts.
 SAME_SAMPLES = "checked_labels image_fit val_fraction max_train seed num_workers device results_dir".split()
@@ -32,7 +32,9 @@ def advise_judge_network(run: FinishedRun, check: SampleRecord, comparison: dict
         return []
     reason = compare_with_model(run, check, comparison)
     if not reason:
-        model = locate_new_model(run.folder, comparison) if comparison and not is_unchanged(comparison) else run.run_dir
+        model = run.run_dir
+        if comparison and find_result(comparison) != "stage1":
+            model = locate_new_model(run.folder, comparison)
         return [f"to predict: {format_prediction(model)}"]
     name = name_new_run(run)
     flags = list_data_flags(run) | {"model": judge.name, "protocol": "ridge", "run_name": name}
@@ -50,7 +52,8 @@ def compare_with_model(run: FinishedRun, check: SampleRecord, comparison: dict[s
     """Return why the judge's network may be the better model, or nothing."""
     assert check.judge is not None
     tests, judge_accuracy = len(run.job.dataset.test_targets_m), check.judge.test_accuracy
-    accuracy = ((comparison.get("refits") or comparison)["stage2"] if comparison else run.summary)["test_accuracy"]
+    summary = (comparison.get("refits") or comparison)[find_result(comparison)] if comparison else run.summary
+    accuracy = summary["test_accuracy"]
     right, judge_right = round(accuracy * tests), round(judge_accuracy * tests)
     if fisher_exact([[judge_right, tests - judge_right], [right, tests - right]], "greater").pvalue < CHANCE:
         return f"the judge is clearly better than the model ({100 * judge_accuracy:.1f} against {100 * accuracy:.1f} %)"

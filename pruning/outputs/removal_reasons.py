@@ -24,7 +24,7 @@ from decentralized.utils.errors import UsageError
 from decentralized.utils.process.progress import say
 from decentralized.utils.stored.cleaned_files import find_unedited, write_cleaned
 from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.pruning_sentences import is_unchanged
+from decentralized.utils.stored.pruning_sentences import find_result, is_unchanged
 from decentralized.utils.stored.run_files import read_json
 
 
@@ -70,7 +70,7 @@ def add_last_removals(run: FinishedRun, record: SampleRecord) -> SampleRecord:
     is_stage1_last = read_parts(run).get("last model", {}).get("is_stage1")
     if is_stage1_last or comparison["algorithm"] in ("noprune", "relabel"):
         return record if record.removals is None else replace(record, removals={})
-    if is_unchanged(comparison):
+    if find_result(comparison) != "stage2":
         return replace(record, removals={})
     path = locate_changes(run.folder / comparison["runs"]["stage2"][0])
     rows = read_changes(path) or list_changes(run, record, comparison)

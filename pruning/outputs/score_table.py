@@ -1,7 +1,7 @@
 """Write scores.csv: a row for each training sample, with a column for each method and for each pruning.
 
 The file is made anew from the stored scores and the stages 2, so a later pruning adds its columns. Scores of a
-user's earlier code are gone, so the prunings by them have no column.
+user's earlier code are gone, so the prunings by them have no column. Nor has one that ``auto`` has given up.
 """
 
 from __future__ import annotations
@@ -15,6 +15,7 @@ from typing import Any
 
 import numpy as np
 
+from decentralized.pruning.stage2.folders import comparison_name
 from decentralized.training.labels.record_store import read_record
 from decentralized.training.scoring.formulas import has_two_formulas, strip_formula
 from decentralized.training.scoring.own_methods import strip_code
@@ -22,8 +23,8 @@ from decentralized.training.scoring.stage1 import Stage1
 from decentralized.training.storage.listed_copies import name_labels
 from decentralized.utils.errors import UsageError
 from decentralized.utils.stored.folder_reader import SAMPLE_COLUMNS, RunFolder
-from decentralized.utils.stored.pruning_sentences import spell_formula
-from decentralized.utils.stored.run_files import read_partition
+from decentralized.utils.stored.pruning_sentences import has_fallen_back, spell_formula
+from decentralized.utils.stored.run_files import read_json, read_partition
 from decentralized.utils.stored.score_files import is_outdated, read_scores, strip_digest
 from decentralized.visualization.reading.sample_scores import owners_of
 from decentralized.visualization.spreadsheet import write_table
@@ -68,6 +69,9 @@ def write_score_table(stage1: Stage1) -> Path:
             if pruning.get("stage1") != stage1.final_state or name in ("noprune", "relabel"):
                 continue
             if "code" in pruning and pruning["code"] != codes.get(strip_code(name)):
+                continue
+            comparison_path = folder.path / f"{comparison_name(stage.path)}.json"
+            if comparison_path.is_file() and has_fallen_back(read_json(comparison_path)):
                 continue
             column = stage.path.name.replace(name, strip_code(name), 1).replace("stage2", "kept", 1)
             columns[column] = np.isin(ids, np.concatenate(read_partition(stage.path))).tolist()

@@ -58,7 +58,8 @@ def list_second_stages(config: PruningConfig, has_small_share: bool) -> list[str
             trainings.append(describe_stage2(config, SMALL_SHARE))
     if has_full_control(config) and (config.prunes_by != "noprune" or config.sweep):
         is_long = config.is_continued and (config.stage2_epochs or 0) >= config.epochs
-        trainings.append(f"{EQUAL_STEPS} (--no-control trains no control)" if is_long else EQUAL_STEPS)
+        control = "that network on all samples" if config.has_other_network else EQUAL_STEPS
+        trainings.append(f"{control} (--no-control trains no control)" if is_long else control)
     return trainings
 
 

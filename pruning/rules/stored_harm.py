@@ -13,7 +13,9 @@ from decentralized.attribution import harm
 from decentralized.attribution.harm import Harm, HarmTest
 from decentralized.attribution.method import has_own_test, weigh_workers
 from decentralized.pruning.rules.influential import measure_sizes
+from decentralized.training.labels.checked_run import prepare_check
 from decentralized.training.labels.record_store import read_parts, store_parts
+from decentralized.training.labels.refit.picked_checks import has_picked_checks
 from decentralized.training.protocols import load_protocol
 from decentralized.training.scoring.method_limits import select_options
 from decentralized.training.scoring.score_cache import load_fold_influences, locate_folds
@@ -45,6 +47,11 @@ def load_harm(stage1: Stage1, method: str = "if") -> Harm:
     """Return the result of the test of harm for a method. What it needs is computed once, and stored."""
     stored = read_parts(stage1).get(name_test(stage1, method))
     return Harm(**stored) if stored else make_test(stage1, method)
+
+
+def has_fair_validation(stage1: Stage1) -> bool:
+    """Return whether the validation samples can show harm. Against hand-picked ones, right labels look harmful."""
+    return not has_picked_checks(prepare_check(stage1))
 
 
 def load_sizes(stage1: Stage1, method: str) -> np.ndarray | None:
@@ -125,7 +132,11 @@ def explain_missing_harm(stage1: Stage1, method: str, share: Share) -> dict[str,
     the scores."""
     if method in UNSCORED or share == 1 or not has_sign(method):
         return {}
-    if not get_selection_entry(stage1.choose_selection(share)).has_harm_test or np.any(load_harm(stage1, method)):
+    if not get_selection_entry(stage1.choose_selection(share)).has_harm_test:
+        return {}
+    if not has_fair_validation(stage1):
+        return {"no_harm": ["no sample counts as harmful, because the checked samples seem picked by hand"]}
+    if np.any(load_harm(stage1, method)):
         return {}
     v = len(stage1.run.val_ids)
     is_possible = has_one_model(stage1) if has_own_test(method) else name_if_test(stage1) in read_parts(stage1)

@@ -36,7 +36,14 @@ from decentralized.pruning.rules.influential import (
     order_class,
 )
 from decentralized.pruning.rules.request import Request
-from decentralized.pruning.rules.stored_harm import find_tested, has_sign, list_weighted_samples, load_harm, load_sizes
+from decentralized.pruning.rules.stored_harm import (
+    find_tested,
+    has_fair_validation,
+    has_sign,
+    list_weighted_samples,
+    load_harm,
+    load_sizes,
+)
 from decentralized.training.labels.label_check import find_margins
 from decentralized.training.labels.pruning_doubts import load_choice
 from decentralized.training.labels.record_store import load_record, store_harm
@@ -257,7 +264,7 @@ def gather_evidence(stage1: Stage1, scored: Stage1, method: str, scores_n: Tenso
 def record_harm(stage1: Stage1, scored: Stage1, method: str, scores_n: Tensor) -> SampleRecord:
     """Return the record of stage 1 with a method's harm. For most methods, IF says how many samples harm and help."""
     ids_m = list_weighted_samples(scored).numpy()
-    if not has_sign(method):
+    if not has_sign(method) or not has_fair_validation(stage1):
         marks = Harm.none(len(ids_m))
     elif method == "if" or has_own_test(method):
         marks = load_harm(scored, method)

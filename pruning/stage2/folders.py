@@ -2,6 +2,7 @@
 
     results/<run_name>/stage2_<method>_<share>/    the run on the samples that were kept
     results/<run_name>/stage2_noprune_epochs<E>/   with --stage2_epochs E: all samples for as many steps
+    results/<run_name>/stage2_noprune_control_<B>/ with --model_B B: that network on all samples
 
 With --stage2_from stage1, each name also has _continued. With --check_with, it has _by_<judge>.
 A name gets longer where the usual folder holds a stage 2 of another scope, length, network or code of the user.
@@ -170,13 +171,18 @@ def find_same_choice(config: PruningConfig, run_dir: Path, pruning: dict[str, An
 
 def locate_equal_steps(stage1: FinishedRun) -> Path | None:
     """Return the folder of the training on all samples for as many steps; None where stage 1 is that run."""
-    config, epochs = stage1.config, stage1.config.stage2_epochs
-    if config.is_continued:
-        return RunFolder(stage1.folder).locate_stage2(f"noprune_control{label_start(config)}").path
-    network = "" if config.model_B in (None, config.model) else "_" + format_name(str(config.model_B))
     if not read_basis(stage1).has_own_course:
         return None
-    return RunFolder(stage1.folder).locate_stage2(f"noprune_epochs{epochs:g}{network}").path
+    return RunFolder(stage1.folder).locate_stage2(name_full_control(stage1.config)).path
+
+
+def name_full_control(config: PruningConfig) -> str:
+    """Return the name of the control on all samples."""
+    if config.is_continued:
+        return f"noprune_control{label_start(config)}"
+    length = "control" if config.stage2_epochs is None else f"epochs{config.stage2_epochs:g}"
+    network = f"_{format_name(str(config.model_B))}" if config.has_other_network else ""
+    return f"noprune_{length}{network}"
 
 
 def comparison_name(run_dir: Path) -> str:

@@ -15,6 +15,7 @@ import numpy as np
 from scipy import stats
 
 from decentralized.data.tasks.multilabel import UNKNOWN
+from decentralized.utils.stored.pruning_sentences import find_unpruned
 from decentralized.utils.stored.run_result import Metric, Result
 from decentralized.utils.stored.schema import Loser
 from decentralized.utils.stored.sentences import shorten_name
@@ -151,9 +152,12 @@ def estimate_share_errors(shares_G: np.ndarray, count: float | np.ndarray) -> np
 
 def find_losers_over_seeds(records: Sequence[Mapping[str, Any]]) -> list[Loser]:
     """List those that lost by a paired t-test over the comparisons of several seeds, or within most of the seeds."""
-    losers = []
+    losers: list[Loser] = []
+    stages = find_unpruned(records[0]), "stage2"
+    if not all(stages[0] in one for one in records):
+        return losers
     for read in (read_classes, read_workers):
-        before_S, after_S = ([g for one in records if (g := read(one[stage]))] for stage in ("stage1", "stage2"))
+        before_S, after_S = ([g for one in records if (g := read(one[stage]))] for stage in stages)
         if len(before_S + after_S) < 2 * len(records) or len({tuple(one.names) for one in before_S + after_S}) > 1:
             continue
         first, S = before_S[0], len(records)

@@ -104,8 +104,8 @@ def has_random_control(config: PruningConfig, origin: Origin) -> bool:
 
 
 def has_full_control(config: PruningConfig) -> bool:
-    """Return whether the flags give stage 2 its own start or length, so that it may need a control on all samples."""
-    return config.control and (config.is_continued or config.stage2_epochs is not None)
+    """Return whether the flags give stage 2 its own start, network or length, so that it may need that control."""
+    return config.control and (config.is_continued or config.has_other_network or config.stage2_epochs is not None)
 
 
 def draw_share(stage1: FinishedRun, share: Share) -> Tensor:

@@ -36,10 +36,12 @@ class Basis:
 
     @property
     def has_own_course(self) -> bool:
-        """Return whether the flags give stage 2 a start or a length that stage 1 did not have."""
-        if self.is_continued or self.stage2_epochs is None:
-            return self.is_continued
-        return self.stage2_epochs != self.trained_epochs or bool(self.job.config.restarts) or self.has_other_network
+        """Return whether the flags give stage 2 a start, a network or a length that stage 1 did not have."""
+        if self.is_continued or self.has_other_network:
+            return True
+        if self.stage2_epochs is None:
+            return False
+        return self.stage2_epochs != self.trained_epochs or bool(self.job.config.restarts)
 
 
 class Course(NamedTuple):

@@ -7,7 +7,7 @@ schedule, the network and the workers' weights of its stage 2, and differs only 
   same --prune_scope. Under --train_ratio auto and --wrong_labels drop, it is from all samples alike. If each worker
   kept as many as in stage 2, the control would profit from the method's finding of which workers have bad data.
 - The control on all samples keeps all that stage 1 had, with their labels, and ignores --distill. It exists only if
-  stage 2 has its own start or length. Otherwise stage 1 is compared as it is, and the verdict says how it differs.
+  stage 2 has its own start, network or length. Otherwise stage 1 is compared as it is.
 
 A continued pruning that removes nothing has neither, since both would repeat it.
 

@@ -24,7 +24,7 @@ def read_basis(stage1: FinishedRun) -> Basis:
         is_continued=config.is_continued,
         stage2_epochs=config.stage2_epochs,
         has_controls=config.control,
-        has_other_network=config.model_B not in (None, config.model),
+        has_other_network=config.has_other_network,
     )
 
 

@@ -17,8 +17,15 @@ import numpy as np
 from decentralized.data.tasks.task import Task
 from decentralized.pruning.rules.stored_harm import explain_missing_harm
 from decentralized.pruning.rules.triage import list_rules
+from decentralized.pruning.stage2.fallback import should_fall_back
 from decentralized.pruning.stage2.folders import comparison_name, find_stage2, label_judge
 from decentralized.pruning.stage2.losing_groups import find_losers, list_missed_classes
+from decentralized.pruning.stage2.sample_results import (
+    compare_losses,
+    measure_test_losses,
+    open_trainings,
+    validate_stages,
+)
 from decentralized.pruning.stage2.score_control import list_control_flags
 from decentralized.pruning.stage2.stage2_record import (
     count_steps_and_folds,
@@ -26,6 +33,7 @@ from decentralized.pruning.stage2.stage2_record import (
     describe_selection,
     name_judge,
 )
+from decentralized.pruning.stage2.stage2_run import Trained
 from decentralized.pruning.stage2.stage2_settings import resolve_course
 from decentralized.training.labels.checked_run import prepare_check
 from decentralized.training.labels.record_store import load_record
@@ -37,7 +45,7 @@ from decentralized.training.scoring.own_methods import describe_formula
 from decentralized.training.scoring.reliability import doubt_pruning_scores
 from decentralized.training.scoring.stage1 import FinishedRun, Stage1
 from decentralized.utils.errors import UsageError
-from decentralized.utils.registry import AUTO, Share
+from decentralized.utils.registry import AUTO, RANDOM_SCORES, Share
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.pruning_sentences import UNSCORED, describe_verdict, has_joint_causes, is_unchanged
 from decentralized.utils.stored.run_files import read_partition, read_predictions, read_result, write_json
@@ -71,8 +79,12 @@ def compare_stages(
     over_stage1 = predictions and measure_lead(task, *reversed(predictions))
     over_random = None if control_dir is None else measure_difference(task, run_dir, control_dir)
     over_equal_steps = equal_steps and measure_difference(task, run_dir, equal_steps[1])
-    targets_m = stage1.job.dataset.test_targets_m.numpy()
-    losers = find_losers(before, summary, task.names, targets_m, predictions[1:] if predictions else ())
+    unpruned = equal_steps if stage1.config.has_other_network else (before, stage1.run_dir)
+    losers = []
+    if unpruned:
+        paired = predictions if unpruned[1] == stage1.run_dir else read_both_predictions(task, unpruned[1], run_dir)
+        targets_m = stage1.job.dataset.test_targets_m.numpy()
+        losers = find_losers(unpruned[0], summary, task.names, targets_m, paired[1:] if paired else ())
     record: dict[str, Any] = {
         "algorithm": method,
         "ratio": 1.0 if method == "noprune" else ratio,
@@ -111,6 +123,9 @@ def compare_stages(
     if equal_steps:
         record |= {"equal_steps": equal_steps[0], "over_equal_steps": over_equal_steps}
         record["runs"]["equal_steps"] = [_name_stage(equal_steps[1], stage1.folder)]
+    if unpruned and task.metric.higher_is_better:  # an error or a perplexity is a loss itself
+        may_fall_back = ratio == AUTO and method not in (*UNSCORED, RANDOM_SCORES)  # a control shows what chance does
+        record |= compare_models(stage1, unpruned, stage2, may_fall_back)
     if isinstance(stage1, Stage1) and method not in UNSCORED and ratio != 1:
         record |= list_rules(stage1, [str(stage1.config.prunes_by)], [ratio])
         record |= explain_missing_harm(stage1, method, ratio)
@@ -130,6 +145,24 @@ def compare_stages(
     record["verdict"] = describe_verdict(record, Metric.of(before))
     write_comparison(stage1.folder, locate_compared(stage1.folder, record), record)
     return record
+
+
+def compare_models(stage1: FinishedRun, unpruned: Trained, stage2: Trained, may_fall_back: bool) -> dict[str, Any]:
+    """Return the change of the test loss from the same network on all samples, and whether stage 2 gives way to it."""
+    if stage2[1] == unpruned[1]:
+        return {"test_losses": [stage2[0]["test_loss"]] * 2}
+    try:
+        before, after = open_trainings(stage1, unpruned, stage2)
+    except UsageError as error:
+        if may_fall_back:
+            raise
+        warnings.warn(f"the test losses are not compared: {error}", stacklevel=2)
+        return {}
+    entries = compare_losses(measure_test_losses(before), measure_test_losses(after))
+    if may_fall_back and should_fall_back(sums := validate_stages(before, after)):
+        entries["fallbacks"] = 1
+        entries["validation_losses"] = [sums.stage1_loss / sums.samples, sums.stage2_loss / sums.samples]
+    return entries
 
 
 def describe_judging(stage1: FinishedRun, method: str, ratio: Share) -> dict[str, Any]:

@@ -48,7 +48,7 @@ def test_the_interval_of_many_samples_is_that_of_a_paired_t_test():
      ((0.01, -0.01, 0.03), None), ((0.01, float("nan"), float("nan")), None)],
 )  # fmt: skip
 def test_the_verdict_follows_the_interval(interval, words):
-    text = describe_differences("dice", Metric(), None, interval, "over the test samples")
+    text = describe_differences({"over_random": interval}, Metric(), "pruning by DICE", "over the test samples")
     change = f"{100 * interval[0]:+.1f} points"
     heading, line = text.splitlines()
     subject = "pruning by DICE" if words else "pruning by DICE made no measurable difference"

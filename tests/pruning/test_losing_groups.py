@@ -8,7 +8,7 @@ from scipy import stats
 from sklearn.metrics import roc_auc_score
 
 from decentralized.pruning.stage2.losing_groups import compare_area, find_losers, find_losers_over_seeds
-from decentralized.utils.stored.pruning_sentences import describe_differences
+from decentralized.utils.stored.pruning_sentences import describe_verdict
 from decentralized.utils.stored.run_result import Metric
 
 NAMES = ("well", "ill")
@@ -30,8 +30,8 @@ def predict(found):
 def test_a_rare_class_is_named_where_the_accuracy_hardly_moves():
     (targets, before), (_, after) = predict(7), predict(1)
     losers = find_losers(summarize(targets, before), summarize(targets, after), NAMES, targets, (before, after))
-    verdict = describe_differences("if", Metric(), (-0.02, -0.05, 0.01), None, "over the test samples", None, losers)
-    assert verdict.startswith("pruning by IF made no measurable difference on average")
+    verdict = describe_verdict({"algorithm": "drop", "over_stage1": (-0.02, -0.05, 0.01), "losers": losers}, Metric())
+    assert verdict.startswith("dropping wrong labels made no measurable difference on average")
     assert verdict.endswith("measurably worse than with all samples: class 'ill' (recall from 58.3 % to 8.3 %)")
 
 
@@ -50,7 +50,7 @@ def test_a_class_is_named_without_predictions():
 def test_a_worker_is_named_without_predictions_and_the_worst_come_first():
     targets, predicted = predict(7)
     before, after = (summarize(targets, predicted, each) for each in ([0.9] * 6, [0.9, 0.7, 0.88, 0.4, 0.95, 0.75]))
-    verdict = describe_differences("if", Metric(), None, None, "", None, find_losers(before, after, NAMES, targets))
+    verdict = describe_verdict({"algorithm": "drop", "losers": find_losers(before, after, NAMES, targets)}, Metric())
     assert verdict.endswith(
         "worker 3 (accuracy from 90.0 % to 40.0 %), worker 1 (accuracy from 90.0 % to 70.0 %), 1 more worker"
     )

@@ -172,7 +172,7 @@ class SelectionFlags:
     )
     train_ratio: Share = flag(
         0.95, help="share of the training samples to keep, or 'auto' to remove just the harmful samples and the wrong "
-        "labels", check=SHARE_OR_AUTO, when=(PRUNES, FIXED),
+        "labels. If that makes the model worse, 'auto' keeps stage 1", check=SHARE_OR_AUTO, when=(PRUNES, FIXED),
     )
     choose_ratio: tuple[float, ...] = flag(
         (), help="instead of --train_ratio, choose the share to keep from this list by cross-validation, as in 0.95 "
@@ -187,8 +187,8 @@ class SelectionFlags:
         "standard error. This keeps samples whose scores are mostly noise", check=POSITIVE, when=PRUNES_BY_SCORES,
     )
     control: bool = flag(
-        True, help="for comparison, also retrain on as many random samples. With --stage2_epochs or --stage2_from "
-        "stage1, also retrain on all samples for as many epochs. An experiment also retrains with random scores",
+        True, help="for comparison, also retrain on as many random samples. With --model_B, --stage2_epochs or "
+        "--stage2_from stage1, also train in that way on all samples. An experiment also retrains with random scores",
         when=CONTROLLED,
     )
     prune_scope: str = flag(
@@ -332,7 +332,7 @@ class LaterOptionFlags:
     model_B_settings: tuple[str, ...] = flag(
         (), help="settings that only --model_B trains with, as in lr=0.01 (default: the flags that you give, and "
         "otherwise that network's own defaults)", metavar=OPTION,
-        when=When(lambda c: c.model_B not in (None, c.model_A or c.model), "it needs another network as --model_B"),
+        when=When(lambda c: c.has_other_network, "it needs another network as --model_B"),
     )
 
 
@@ -472,6 +472,11 @@ class PruningConfig(
         return shorten_judge_name(self.check_with or "", self.has_added_checks)
 
     @property
+    def has_other_network(self) -> bool:
+        """Return whether stage 2 trains another network than stage 1."""
+        return self.model_B not in (None, self.model_A or self.model)
+
+    @property
     def changes_for_model_b(self) -> dict[str, Any]:
         """Return the settings that another network in stage 2 does not take from stage 1."""
         if not self.model_B_settings or self.model_B in (None, self.model):
@@ -501,9 +506,8 @@ class PruningConfig(
 
     def find_continuation_obstacle(self) -> str | None:
         """Return the setting beside which ``--stage2_from stage1`` has no clear meaning, if there is one."""
-        is_same_network = self.model_B in (None, self.model_A or self.model)
         obstacles = {
-            "another --model_B, which cannot take the weights of stage 1": not is_same_network,
+            "another --model_B, which cannot take the weights of stage 1": self.has_other_network,
             "--init per_worker, which has no common initial weights": self.init == "per_worker",
             "--protocol ridge, which makes no steps": self.protocol == "ridge",
             "--protocol local, which has no averaged model": self.protocol == "local",

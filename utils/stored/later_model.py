@@ -11,12 +11,13 @@ from decentralized.utils.errors import UsageError
 from decentralized.utils.files import PathLike
 from decentralized.utils.process.progress import say
 from decentralized.utils.stored.folder_reader import RunFolder
+from decentralized.utils.stored.pruning_sentences import find_result, has_fallen_back
 
 
 def locate_new_model(folder: Path, comparison: Mapping[str, Any]) -> Path:
-    """Return the folder of the model that a comparison of one seed is about: the refitted one, if there is one."""
-    stage2 = folder / Path(comparison["runs"]["stage2"][0]).name
-    return RunFolder(folder).locate_refit(stage2.name).path if comparison.get("refits") else stage2
+    """Return the folder of the model that a comparison of one seed hands back: the refitted one, if there is one."""
+    stage = folder / Path(comparison["runs"][find_result(comparison)][0]).name
+    return RunFolder(folder).locate_refit(stage.name).path if comparison.get("refits") else stage
 
 
 def list_later_models(run: RunFolder) -> list[Path]:
@@ -24,7 +25,10 @@ def list_later_models(run: RunFolder) -> list[Path]:
     folders = []
     for path in (run.last_comparison_path, *sorted(run.path.glob(run.locate_comparison("*").name))):
         with contextlib.suppress(UsageError):  # a missing or damaged comparison must not stop a prediction
-            folders.append(locate_new_model(run.path, run.read_comparison(path)))
+            comparison = run.read_comparison(path)
+            if path == run.last_comparison_path and has_fallen_back(comparison) and not comparison["models"]:
+                return []  # stage 1 is the latest result
+            folders.append(locate_new_model(run.path, comparison))
     folders = [folder for folder in folders if not RunFolder(folder).is_stage1]
     if not folders:  # a sweep has no comparisons
         stages = [stage.path for stage in run.list_stages() if stage.is_stage2]

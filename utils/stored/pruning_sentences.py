@@ -13,6 +13,7 @@ from decentralized.utils.registry import AUTO, RANDOM_SCORES, Share, get_selecti
 from decentralized.utils.stored.run_result import Interval, Metric
 from decentralized.utils.stored.schema import Loser
 from decentralized.utils.stored.sentences import (
+    BETTER,
     NO_DIFFERENCE,
     WORSE,
     align_columns,
@@ -157,6 +158,30 @@ def is_unchanged(record: Mapping[str, Any]) -> bool:
     return bool(record.get("is_auto")) and record["runs"]["stage2"] == record["runs"]["stage1"]
 
 
+def has_fallen_back(record: Mapping[str, Any]) -> bool:
+    """Return whether ``auto`` has given up its stage 2 in all seeds of a comparison, and so removes no sample."""
+    return record.get("fallbacks") == record.get("seeds", 1)
+
+
+def find_unpruned(record: Mapping[str, Any]) -> str:
+    """Return the stage of a comparison or a sweep that has trained the network of stage 2 on all samples."""
+    return "equal_steps" if record.get("models") else "stage1"
+
+
+def find_result(record: Mapping[str, Any]) -> str:
+    """Return the stage of a comparison whose model the user gets."""
+    if is_unchanged(record):
+        return "stage1"
+    return find_unpruned(record) if has_fallen_back(record) else "stage2"
+
+
+def name_unpruned(record: Mapping[str, Any]) -> dict[str, str]:
+    """Return the names of the trainings on all samples in a comparison or a sweep, by their stages."""
+    if models := record.get("models"):
+        return {"stage1": f"{models[0]} on all samples", "equal_steps": f"{models[1]} on all samples"}
+    return {"stage1": "all samples", "equal_steps": EQUAL_STEPS}
+
+
 def describe_stage2_training(record: Mapping[str, Any]) -> str:
     """Return how stage 2 of a comparison or a sweep was trained differently, such as "2 epochs instead of 5"; empty
     where it was trained like stage 1."""
@@ -195,41 +220,68 @@ def describe_verdict(record: Mapping[str, Any], metric: Metric, subject: str = "
     subject = subject or SUBJECTS.get(record["algorithm"]) or f"pruning by {name_pruning(record)}"
     if is_unchanged(record):
         return "\n  ".join([f"{subject}: {NOTHING_REMOVED}", *_describe_missing_evidence(record)])
+    fallback = _describe_fallback(record)
     if record.get("has_picked_checks"):
-        return f"{subject}: {PICKED}\n  {USE_PICKED}"
+        return "\n  ".join([f"{subject}: {PICKED}", USE_PICKED, *fallback])
     if record.get("is_guessing") and not record.get("refits"):  # which need no good stage 1
-        return f"{subject}: {NO_VERDICT}"
+        return "\n  ".join([f"{subject}: {NO_VERDICT}", *fallback])
     if training := describe_stage2_training(record):
         subject += f" with {training}"
     if record.get("refits") and not has_too_few_seeds(record):
-        return "\n  ".join([*_describe_refits(record, metric, subject), *_list_caveats(record)])
-    over_stage1, over_random, over_equal_steps = (record.get(f"over_{n}") for n in ("stage1", "random", "equal_steps"))
+        refits = _describe_refits(record, metric, subject)
+        return "\n  ".join([*refits, *_describe_loss(record), *_list_caveats(record)])
     losers, seeds = record.get("losers") or (), record.get("seeds", 1)
     if has_too_few_seeds(record):
         lines = [f"{subject}: {TOO_FEW_SEEDS}; use --seeds 5"]
-        for other, change in _list_changes(over_stage1, over_random, over_equal_steps).items():
+        for other, change in list_changes(record).items():
             lines.append(f"on average {metric.format_change((change[0], math.nan, math.nan))} over {other}")
         text: str | None = "\n  ".join([*lines, *describe_losers(losers, metric).splitlines()])
     else:
         scope = scope or (f"over {seeds} seeds" if seeds > 1 else "over the test samples")
-        text = describe_differences(
-            record["algorithm"], metric, over_stage1, over_random, scope, over_equal_steps, losers, subject
-        )
+        text = describe_differences(record, metric, subject, scope)
     if text is None:
-        return None
-    return "\n  ".join([text, *_list_caveats(record)])
+        return "\n  ".join([f"{subject}:", *fallback]) if fallback else None
+    return "\n  ".join([text, *fallback, *_list_caveats(record)])
+
+
+def _describe_fallback(record: Mapping[str, Any]) -> list[str]:
+    """Return a line if ``auto`` has given up its stage 2."""
+    if not record.get("fallbacks"):
+        return []
+    model = name_unpruned(record)["equal_steps"] if record.get("models") else "stage 1"
+    if (losses := record.get("validation_losses")) is None:
+        return [f"in {record['fallbacks']} of {record['seeds']} seeds, {describe_fallback(model)}"]
+    return [describe_fallback(model, losses)]
+
+
+def describe_fallback(model: str = "stage 1", losses: Sequence[float] | None = None) -> str:
+    """Return why ``auto`` keeps a model on all samples. ``losses``: the validation losses of it and of stage 2."""
+    numbers = "" if losses is None else f" ({LOSS.format(losses[1])} against {LOSS.format(losses[0])})"
+    reason = f"stage 2 has a higher validation loss{numbers}, and no clearly higher validation accuracy"
+    return f"auto keeps {model} and removes no sample: {reason}"
+
+
+def _describe_loss(record: Mapping[str, Any]) -> list[str]:
+    """Return a line on how the test loss differs from that on all samples, if it was measured."""
+    if (change := record.get("loss_change")) is None:
+        return []
+    before, after = map(LOSS.format, record["test_losses"])
+    verb = {BETTER: "got better", WORSE: "got worse"}.get(describe_relation(change, LOSS), "did not change measurably")
+    difference = LOSS.format_change(change).replace(f" {LOSS.words}", "")
+    return [f"the test loss {verb}: {after}, against {before} with all samples ({difference})"]
 
 
 def _describe_refits(record: Mapping[str, Any], metric: Metric, subject: str) -> list[str]:
     """Return how the refitted stage 2 compares with what else could be made of the same checked samples."""
     seeds = record.get("seeds", 1)
     lines = [f"{subject} and refitting; 95 % intervals over {f'{seeds} seeds' if seeds > 1 else 'the test samples'}:"]
-    for name, other in (("stage2", ALL_SAMPLES), ("alone", REFITS["alone"]), ("stage1", REFITS["stage1"])):
+    stage1, equal_steps = _name_baselines(record)
+    for name, other in (("stage2", stage1), ("alone", REFITS["alone"]), ("stage1", REFITS["stage1"])):
         lead = record["refits"][name]["lead"]
         lines.append(f"{describe_relation(lead, metric)} {other} ({metric.format_change(lead)})")
     if (lead := record.get("over_equal_steps")) is not None:
         relation = describe_relation(lead, metric)
-        lines.append(f"before the refit, {relation} {EQUAL_STEPS} ({metric.format_change(lead)})")
+        lines.append(f"before the refit, {relation} {equal_steps} ({metric.format_change(lead)})")
     return lines
 
 
@@ -293,10 +345,10 @@ def _describe_continuation(record: Mapping[str, Any]) -> list[str]:
 def _describe_shorter_stage2(record: Mapping[str, Any]) -> list[str]:
     """Return the caveat of a stage 2 with fewer steps than stage 1, if it had fewer."""
     before, after, _ = _get_lengths(record)
-    if after >= before:
+    if after >= before or record.get("models"):  # which is not compared with stage 1
         return []
     caveat = "stage 2 was shorter, and that alone may explain a worse result than with all samples"
-    if record.get("over_equal_steps") is None and not record.get("models"):  # which may have its own length
+    if record.get("over_equal_steps") is None:
         caveat += "; remove --no-control to measure this effect too"
     return [caveat]
 
@@ -345,7 +397,7 @@ def advise_score_control(record: Mapping[str, Any], stage1: Path) -> str:
     """Return the command that shows what the scores alone gain; empty where the verdict names no other cause."""
     if not has_joint_causes(record) or record.get("is_guessing") or record.get("has_picked_checks"):
         return ""
-    if is_unchanged(record):
+    if find_result(record) != "stage2":
         return ""
     if not (flags := record.get("control_flags")):  # older records lack them, and those of a program's objects
         return f"to see what the scores add, repeat the pruning with the method {RANDOM_SCORES}"
@@ -355,38 +407,41 @@ def advise_score_control(record: Mapping[str, Any], stage1: Path) -> str:
     return f"to see what the scores add: python main_pruned.py {join_words(['--stage1_dir', run, *flags])}"
 
 
-def _list_changes(
-    over_stage1: Interval | None, over_random: Interval | None, over_equal_steps: Interval | None
-) -> dict[str, Interval]:
+def _name_baselines(record: Mapping[str, Any]) -> list[str]:
+    """Return what a verdict calls stage 1, and the control on all samples."""
+    return list(name_unpruned(record).values()) if record.get("models") else [ALL_SAMPLES, EQUAL_STEPS]
+
+
+def list_changes(record: Mapping[str, Any]) -> dict[str, Interval]:
     """Return the differences that are known, by what stage 2 is compared with."""
-    changes = {RANDOM_CONTROL: over_random, ALL_SAMPLES: over_stage1, EQUAL_STEPS: over_equal_steps}
+    stage1, equal_steps = _name_baselines(record)
+    changes = {RANDOM_CONTROL: record.get("over_random")}
+    if not record.get("models") or record["algorithm"] == "noprune":  # another network says nothing of a pruning
+        changes[stage1] = record.get("over_stage1")
+    changes[equal_steps] = record.get("over_equal_steps")
     return {other: change for other, change in changes.items() if change is not None}
 
 
-def describe_differences(
-    method: str,
-    metric: Metric,
-    over_stage1: Interval | None,
-    over_random: Interval | None,
-    scope: str,
-    over_equal_steps: Interval | None = None,
-    losers: Sequence[Loser] = (),
-    subject: str = "",
-) -> str | None:
+def describe_differences(record: Mapping[str, Any], metric: Metric, subject: str, scope: str) -> str | None:
     """Return whether training on the samples that a method keeps is better than on random ones and than on all, and who
     lost by it, each on a line of its own. ``scope``: the source of variation that the intervals cover."""
-    subject = subject or SUBJECTS.get(method) or f"pruning by {spell_method(method)}"
-    changes = _list_changes(over_stage1, over_random, over_equal_steps)
-    losses = describe_losers(losers, metric).splitlines()
+    changes = list_changes(record)
+    losses = describe_losers(record.get("losers") or (), metric).splitlines()
     if not changes:
-        return "\n  ".join([f"{subject}:", *losses]) if losses else None
+        return "\n  ".join([f"{subject}:", *_describe_loss(record), *losses]) if losses else None
     relations = {other: describe_relation(change, metric) for other, change in changes.items()}
-    if set(relations.values()) == {NO_DIFFERENCE}:
+    if {*relations.values(), judge_loss(record)} == {NO_DIFFERENCE}:
         subject += " made no measurable difference on average" if losses else " made no measurable difference"
         lines = [f"{metric.format_change(change)} over {other}" for other, change in changes.items()]
     else:
         lines = [f"{relations[other]} {other} ({metric.format_change(change)})" for other, change in changes.items()]
-    return "\n  ".join([f"{subject}; 95 % intervals {scope}:", *lines, *losses])
+    return "\n  ".join([f"{subject}; 95 % intervals {scope}:", *lines, *_describe_loss(record), *losses])
+
+
+def judge_loss(record: Mapping[str, Any]) -> str:
+    """Return whether the test loss of a comparison is better than on all samples, worse, or neither."""
+    change = record.get("loss_change")
+    return NO_DIFFERENCE if change is None else describe_relation(change, LOSS)
 
 
 def describe_losers(losers: Sequence[Loser], first: Metric) -> str:
@@ -417,7 +472,8 @@ def title_comparison(record: Mapping[str, Any]) -> str:
         return f"{subject}: {NO_VERDICT}"
     if has_too_few_seeds(record):
         return f"{subject}: {TOO_FEW_SEEDS}"
-    others = {"over_random": "random pruning", "over_equal_steps": EQUAL_STEPS, "over_stage1": ALL_SAMPLES}
+    stage1, equal_steps = _name_baselines(record)
+    others = {"over_random": "random pruning", "over_equal_steps": equal_steps, "over_stage1": stage1}
     for key, other in others.items():
         if record.get(key) is not None:
             return f"{subject}: {describe_relation(record[key], record['metric'])} {other}"
@@ -432,9 +488,9 @@ def explain_selections(selections: Sequence[str | None]) -> list[str]:
 
 def suggest_pruning(record: Mapping[str, Any], share: float) -> list[str]:
     """Return what to try after a comparison or sweep whose smallest ``share`` is small, unless nothing was lost."""
-    if record.get("algorithm") in ("noprune", *CLEANINGS) or record.get("is_guessing"):
+    if record.get("algorithm") in ("noprune", *CLEANINGS) or record.get("is_guessing") or has_fallen_back(record):
         return []
-    if (change := record.get("over_stage1")) is not None:
+    if (change := record.get(f"over_{find_unpruned(record)}")) is not None:
         metric = record.get("metric")
         if not isinstance(metric, Metric):
             metric = Metric.of(record if metric else record.get("stage1", {}))
@@ -482,7 +538,7 @@ def describe_comparison(
         rows += [row for row in _tabulate_stages(smaller, metric) if row not in rows]
         verdict = _join_verdicts(record, smaller, metric)
     lines = [align_columns(rows), verdict]
-    if (saved := record.get("saved")) and saved["rounds"][1] < saved["rounds"][0]:
+    if (saved := record.get("saved")) and saved["rounds"][1] < saved["rounds"][0] and not has_fallen_back(record):
         lines.append(describe_savings(saved))
     lines.append(describe_growing_cost(record, record["ratio"]))
     if has_advice:
@@ -509,8 +565,7 @@ def _tabulate_stages(record: Mapping[str, Any], metric: Metric) -> list[list[str
     samples, kept = (f"{count:,}" for count in record["saved"]["samples"]) if "saved" in record else ("", "")
     share = "" if record["algorithm"] == "relabel" else f", {_name_share(record)}"
     stages = {
-        "stage1": ("all samples", samples),
-        "equal_steps": (EQUAL_STEPS, samples),
+        **{stage: (name, samples) for stage, name in name_unpruned(record).items()},
         "stage2": (name_pruning({**record, "judge": None}) + share, kept),
         "control": (f"random, {_name_share(record)}", kept),
     }
@@ -546,7 +601,7 @@ def describe_sweep(record: Mapping[str, Any], has_advice: bool = True) -> str:
         rows.append([name_swept_method(method, record), *cells])
     unpruned = [
         f"{name} {format_value(metric, record[stage][key], record[stage].get(f'{key}_std'))}"
-        for stage, name in (("stage1", "all samples"), ("equal_steps", EQUAL_STEPS))
+        for stage, name in name_unpruned(record).items()
         if stage in record
     ]
     lines = [align_columns(rows), ", ".join(unpruned), *list_sweep_notes(record, has_advice)]

@@ -143,6 +143,10 @@ class Comparison(TypedDict):
     over_stage1: Estimate | None
     over_random: Estimate | None
     over_equal_steps: Estimate | None
+    test_losses: Numbers | None  # of the same network on all samples, and of the new model
+    loss_change: Estimate | None
+    fallbacks: Count | None  # the seeds in which auto has given up its stage 2
+    validation_losses: Numbers | None  # which have decided that, of one seed
     epochs: list[float] | None
     models: list[str] | None
     is_distilled: bool | None
@@ -193,6 +197,7 @@ class ExperimentStage(TypedDict):
     judge: str | None  # of --check_with
     judge_accuracy: float | None
     removed_by: dict[str, Count] | None  # the judge, and the scores
+    fallbacks: Count | None  # 1 if auto has given it up
     is_auto: bool | None  # its share is what --train_ratio auto has left
 
 
@@ -422,6 +427,7 @@ def convert_comparison(record: Record) -> Comparison:
             record.check_length(f"{part.name}.values", values_S, found["seeds"])
             found["figures"][stage] = values_S
     _check_both_stages(record, {"epochs": found["epochs"], "models": found["models"], **(found["saved"] or {})})
+    _check_both_stages(record, {"test_losses": found["test_losses"], "validation_losses": found["validation_losses"]})
     has_both = all(found["figures"][stage] is not None for stage in ("stage1", "stage2"))
     record.check(has_both, f"it has no test {metric.words} of stage 1 or stage 2")
     return found

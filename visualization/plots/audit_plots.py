@@ -13,9 +13,9 @@ from matplotlib.ticker import MaxNLocator
 
 from decentralized.utils.registry import list_recorded_selections
 from decentralized.utils.stored.pruning_sentences import (
-    EQUAL_STEPS,
     describe_stage2_training,
     name_swept_method,
+    name_unpruned,
     spell_method,
 )
 from decentralized.utils.stored.schema import Audit, Sweep
@@ -101,7 +101,7 @@ def draw_sweep(sweep: Sweep, width: float = 6.8, names: Names = None) -> Figure:
         is_plain = name == _drop_selection(name)
         label = spell_method(name, sweep.get("is_centred")) if is_plain else name_swept_method(name, sweep)
         curves.append(ShareCurve(label, sweep["ratios"], method["mean_R"], method["deviation_R"], look))
-    unpruned = {"all samples": sweep["stage1"], EQUAL_STEPS: sweep.get("equal_steps")}
+    unpruned = dict(zip(name_unpruned(sweep).values(), (sweep["stage1"], sweep.get("equal_steps")), strict=True))
     levels = [Level(name, result["mean"], result["deviation"]) for name, result in unpruned.items() if result]
     notes = [describe_stage2_training(sweep)]
     if selection := sweep.get("selection"):

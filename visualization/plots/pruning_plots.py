@@ -61,9 +61,10 @@ def draw_run_comparison(run: Records, path: Path) -> Figure | None:
         return None
     record = RunFolder.read_comparison(path)
     metric = Measure.wrap(record["metric"])
+    unpruned = pruning_sentences.name_unpruned(record)
     named = {
-        "stage1": ("stage 1, all samples", style_method(None)),
-        "equal_steps": (pruning_sentences.EQUAL_STEPS, EQUAL_STEPS_LOOK),
+        "stage1": (f"stage 1, {unpruned['stage1']}", style_method(None)),
+        "equal_steps": (unpruned["equal_steps"], EQUAL_STEPS_LOOK),
         "control": (pruning_sentences.name_stage2(record, "random"), style_method("random")),
         "stage2": (pruning_sentences.name_stage2(record), style_method(record["algorithm"])),
     }
@@ -164,7 +165,7 @@ def prunings(records: Sequence[Comparison]) -> list[Pruning]:
     rows = [_row("stage 1, all samples", records[0], "stage1", style_method(None))]
     shorter = {record["runs"]["equal_steps"][0].name: record for record in records if record["runs"]["equal_steps"]}
     for record in shorter.values():
-        label = pruning_sentences.EQUAL_STEPS
+        label = pruning_sentences.name_unpruned(record)["equal_steps"]
         if len(shorter) > 1:
             label = pruning_sentences.name_stage2({**record, "algorithm": "noprune", "is_distilled": False}, label)
         rows.append(_row(label, record, "equal_steps", EQUAL_STEPS_LOOK))
@@ -189,6 +190,8 @@ def _place(method: str) -> int:
 def _row(name: str, record: Comparison, key: str, look: dict[str, Any], starts_group: bool = False) -> Pruning:
     if record.get("over_equal_steps") is None and not pruning_sentences.describe_stage2_training(record):
         record = record | {"over_equal_steps": record["over_stage1"]}  # stage 1 itself has as many steps
+    if record.get("models"):  # the samples are judged within one network
+        record = record | {"over_stage1": record.get("over_equal_steps")}
     over = [record.get(over) if key == "stage2" else None for over in BASELINES]
     if pruning_sentences.has_too_few_seeds(record):  # the interval would be many times as wide as all differences
         over = [None if estimate is None else np.array([estimate[0], np.nan, np.nan]) for estimate in over]

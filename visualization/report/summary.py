@@ -79,11 +79,13 @@ def list_headlines(run: Records, interval: tuple[float, float] | None) -> list[H
 
 def list_pruning_headlines(run: Records) -> list[Headline]:
     """Return the result of the last pruning or correction that has made a model, and where that is."""
-    records = [record for record in run.comparisons if not pruning_sentences.is_unchanged(record)]
+    records = [record for record in run.comparisons if pruning_sentences.find_result(record) == "stage2"]
     if not records:
         return []
     last_path = run.run_folder.last_comparison_path
     last = RunFolder.read_comparison(last_path)["runs"]["stage2"] if last_path.is_file() else None
+    if any(one["runs"]["stage2"] == last for one in run.comparisons if pruning_sentences.has_fallen_back(one)):
+        return []
     record = next((one for one in records if one["runs"]["stage2"] == last), records[0])
     metric, refits = record["metric"], record["refits"]
     value = refits["stage2"]["test_accuracy"] if refits else float(np.asarray(record["figures"]["stage2"]).mean())
@@ -265,7 +267,8 @@ def _judge_pruning(record: Mapping[str, Any]) -> str:
     relation = sentences.describe_relation(change, record["metric"])
     if relation == sentences.WORSE:
         return "bad"
-    return "good" if relation == sentences.BETTER and not record.get("losers") else "unknown"
+    has_drawback = record.get("losers") or record.get("fallbacks")
+    return "good" if relation == sentences.BETTER and not has_drawback else "unknown"
 
 
 def capitalize(text: str) -> str:
