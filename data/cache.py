@@ -49,7 +49,7 @@ def digest_of_files(path: Path) -> str:
 
 def read_cache(file: Path, files: str) -> tuple[Arrays, dict[str, Any]] | None:
     """The cached data and the fingerprint that they were written with, or None when there are none for these source
-    files; warns if the file is damaged."""
+    files, or the file is damaged."""
     if not file.is_file():
         return None
     try:
@@ -89,14 +89,8 @@ def read_cache(file: Path, files: str) -> tuple[Arrays, dict[str, Any]] | None:
             has_given_test=notes["has_given_test"],
         )
         return arrays, notes["fingerprint"]
-    except (OSError, ValueError, KeyError, TypeError) as error:
-        warn_damaged(file, error)
+    except (OSError, ValueError, KeyError, TypeError):
         return None
-
-
-def warn_damaged(file: Path, error: Exception | str) -> None:
-    """Say that a cache is built anew."""
-    warnings.warn(f"the data cache {file} is damaged and will be rebuilt: {error}", RuntimeWarning, stacklevel=4)
 
 
 def write_cache(file: Path, arrays: Arrays, fingerprint: dict[str, Any], files: str) -> None:

@@ -24,7 +24,7 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from decentralized.data.cache import default_cache_dir, digest_of_files, read_cache, warn_damaged, write_cache
+from decentralized.data.cache import default_cache_dir, digest_of_files, read_cache, write_cache
 from decentralized.data.core.arrays import Arrays, Owners, ReadOptions
 from decentralized.data.core.given_form import Unscaled, keep_form
 from decentralized.data.core.kinds import find_kind
@@ -203,7 +203,6 @@ def _read_with_cache(
         fingerprint = take_fingerprint(arrays)
         if fingerprint == written:
             return arrays, fingerprint
-        warn_damaged(cache_file, "its content has changed since it was written")
         del found, arrays  # they lie in the file, and Windows replaces none that is in use
     reader = load(DATASETS, name, "data set")
     arrays = _decoded(name, reader(path, options), options)

@@ -37,7 +37,7 @@ from decentralized.utils.process import devices
 from decentralized.utils.process.devices import send
 from decentralized.workers.engines.engine import DEVICE_ERRORS, Engine
 from decentralized.workers.engines.step_batch import Batch
-from decentralized.workers.engines.step_graph import GRAPH_ERRORS, FixedBatch, compare_with_loop, fall_back, record
+from decentralized.workers.engines.step_graph import GRAPH_ERRORS, FixedBatch, compare_with_loop, record
 from decentralized.workers.stateless_layers import opened
 from decentralized.workers.tuning import CHECKED_ROWS
 from decentralized.workers.worker_vision import Fleet
@@ -366,10 +366,11 @@ class Derivatives:
             try:
                 self._graph = self._graph or AdjointGraph(self, rows_ND, batch)
                 return *self._graph(rows_ND, rho_NP, statistics_NS, batch), send(ids_NB, rows_ND.device)
-            except GRAPH_ERRORS as error:
+            except GRAPH_ERRORS:
                 self._graph = None
                 self._may_record = False
-                fall_back(error, self.engine.may_fall_back)
+                if not self.engine.may_fall_back:
+                    raise
         result_ND = self.layout.unfilled(rows_ND)  # the chunks fill it
         if workers is not None:
             result_ND[:, :P] = 0.0

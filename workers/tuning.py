@@ -25,7 +25,7 @@ from decentralized.utils.process.command import restore_settings
 from decentralized.utils.process.devices import make_cudnn_deterministic, set_tf32
 from decentralized.workers.engines.engine import DEVICE_ERRORS, Engine, cuts_batches
 from decentralized.workers.engines.row_layout import RowLayout
-from decentralized.workers.engines.step_graph import GRAPH_ERRORS, RecordingFailed, compare_with_loop, fall_back
+from decentralized.workers.engines.step_graph import GRAPH_ERRORS, RecordingFailed, compare_with_loop
 from decentralized.workers.optimizers import SGD, Optimizer
 from decentralized.workers.worker_vision import Fleet
 
@@ -93,8 +93,9 @@ def choose_execution(
     if name == "graph":
         try:
             check_recording(trial, layout)
-        except GRAPH_ERRORS as error:
-            fall_back(error, is_allowed=engine == "auto")
+        except GRAPH_ERRORS:
+            if engine != "auto":
+                raise
             name = "loop"
     return name, layout
 

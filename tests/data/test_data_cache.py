@@ -122,15 +122,14 @@ def rename_a_file(file):
 
 
 @pytest.mark.parametrize("damage", [cut, scribble, misfit, other_type, flip_a_bit, rename_a_class, rename_a_file])
-def test_damaged_cache_is_rebuilt_with_a_warning(tmp_path, load, recwarn, damage):
+def test_damaged_cache_is_rebuilt_in_silence(tmp_path, load, recwarn, damage):
     root = picture_folder(tmp_path / "pictures")
     first = load("imagefolder", root)
     (file,) = (tmp_path / "cache").iterdir()
     damage(file)
-    assert not recwarn.list
-    with pytest.warns(RuntimeWarning, match="damaged"):
-        assert_same(load("imagefolder", root), first)
-    recwarn.clear()
+    damaged = file.read_bytes()
+    assert_same(load("imagefolder", root), first)
+    assert file.read_bytes() != damaged
     assert_same(load("imagefolder", root), first)
     assert not recwarn.list
 

@@ -76,7 +76,7 @@ def test_auto_falls_back_and_graph_stops(failure, tmp_path):
         assert call(main, tmp_path / "loop", "--engine loop")[0] == 0
         assert call(main, tmp_path / "graph", "--engine graph")[0] == 2
         code, said = call(main, tmp_path / "auto")
-    assert code == 0 and said.count("going on with --engine loop") == 1
+    assert code == 0 and "engine" not in said
     assert read_execution(tmp_path / "auto") == ("cuda", "loop")
     assert_same_model(tmp_path / "auto", tmp_path / "loop")
     assert gc.isenabled()
@@ -88,7 +88,7 @@ def test_a_graph_that_will_not_fit_is_not_recorded(tmp_path):
         needs = estimate_training(a_job("cuda", model="mlp", engine="loop"))
         with mock.patch("torch.cuda.mem_get_info", return_value=(4 * needs.most + needs.passes[1], 1 << 34)):
             code, said = call(main, tmp_path)
-    assert code == 0 and "does not fit" in said and "may need" not in said
+    assert code == 0 and "may need" not in said
     assert read_execution(tmp_path) == ("cuda", "loop")
 
 
@@ -119,8 +119,7 @@ def test_a_wrong_graph_of_derivatives_gives_way_to_the_loop():
         return score_samples("cascade", recorded(a_job("cuda", model="mlp_smooth", engine=engine)))
 
     with stand_in(), mock.patch.object(AdjointGraph, "_row", spoil):
-        with pytest.warns(UserWarning, match="derivatives of this network give different results"):
-            torch.testing.assert_close(score("auto"), score("loop"))
+        torch.testing.assert_close(score("auto"), score("loop"))
         with pytest.raises(UsageError, match="use --engine loop"):
             score("graph")
 
@@ -168,7 +167,7 @@ def test_a_run_from_a_gpu_is_scored_pruned_and_resumed_on_a_cpu(tmp_path):
     kill_on_gpu(killed)
     assert call(main, killed, "--resume --engine graph")[0] == 2
     code, said = call(main, killed, "--resume --engine loop")
-    assert code == 0 and "now uses cpu with loop" in said
+    assert code == 0 and "now uses cpu" in said
     assert read_execution(killed) == ("cpu", "loop")
     assert_same_model(whole, killed, tolerance=1e-5)
 

@@ -82,7 +82,7 @@ cache.write_bytes(cache.read_bytes()[:-1] + b"x")
 with warnings.catch_warnings(record=True) as said:
     warnings.simplefilter("always")
     assert shade() == shade() == [2]
-assert len(said) == 1 and "damaged and will be rebuilt" in str(said[0].message), [str(one.message) for one in said]
+assert not said and not cache.read_bytes().endswith(b"x"), [str(one.message) for one in said]
 """, tmp_path)  # fmt: skip
 
 

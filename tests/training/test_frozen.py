@@ -73,8 +73,7 @@ def test_features_are_computed_once_and_only_for_samples_that_are_used(monkeypat
     assert counts[2:] and counts[2] <= 150 and len(counts) == 3
     [file] = (cache / "decentralized-learning" / "features").iterdir()
     file.write_bytes(file.read_bytes()[:-100])
-    with pytest.warns(RuntimeWarning, match="damaged"):
-        build(config)
+    assert torch.equal(build(config).samples.inputs_n, first.samples.inputs_n) and counts[3:] == [243, 359]
 
 
 def test_features_do_not_depend_on_threads_and_on_other_samples():

@@ -17,7 +17,6 @@ from collections.abc import Mapping
 import torch
 from torch import Tensor, nn
 
-from decentralized.data.cache import warn_damaged
 from decentralized.data.cache_space import LIMIT_VARIABLE, locate_features, make_room, read_limit
 from decentralized.data.core.batches import Samples
 from decentralized.utils.digest import digest_json, digest_tensors
@@ -57,8 +56,7 @@ def read_features(key: str, probes_pF: Tensor) -> dict[str, Tensor] | None:
         return None
     try:
         found = read_tensors(file)
-    except (OSError, ValueError) as error:
-        warn_damaged(file, error)
+    except (OSError, ValueError):
         return None
     if "probes" not in found or not has_same_features(found["probes"], probes_pF):
         return None

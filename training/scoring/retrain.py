@@ -9,9 +9,9 @@ Legend: M masks or groups, g samples of a group, N workers, n samples, R rows.
 
 from __future__ import annotations
 
+import contextlib
 import dataclasses
 import math
-import warnings
 from collections.abc import Callable, Sequence
 from typing import Any
 
@@ -125,10 +125,8 @@ class StoredResults:
         self.path = stage1.folder / f"{name}-{digest_json(self.settings)[:12]}.json"
         self.values: dict[int, float] = {}
         if self.path.exists():
-            try:
+            with contextlib.suppress(UsageError):  # damaged results are computed again
                 self.values = self._read()
-            except UsageError as error:
-                warnings.warn(f"{error}; retraining again", stacklevel=2)
 
     def _read(self) -> dict[int, float]:
         record = read_record(self.path, "settings", "values", "digest")

@@ -44,15 +44,16 @@ class StoredRun:
     is_signed: bool = False
 
     def build_job(self) -> Job:
-        """Build the run, and say if it is executed in another way than before."""
+        """Build the run, and say if it has moved to another device."""
         job = build(self.config, self.execution)
         if self.recorded is not None:
             if self.config.engine != "auto":
                 check_engine(job)
-            say_once(
-                f"the run was trained on {self.recorded.device} with the engine {self.recorded.engine}, and now uses "
-                f"{self.execution.device} with {self.execution.engine}: the last bits of its results may differ"
-            )
+            if job.execution.device != self.recorded.device:
+                say_once(
+                    f"the run was trained on {self.recorded.device}, and now uses {job.execution.device}: the last "
+                    "bits of its results may differ"
+                )
         return job
 
     def check_signed_execution(self) -> None:

@@ -105,7 +105,7 @@ def set_tf32(is_allowed: bool) -> None:
 def keep_products_exact() -> None:
     """Multiply matrices in full float32, whatever the calling program or NVIDIA's containers have set.
 
-    Workers average by a product. In TensorFloat-32, a ring's weights add up to 0.9998, and each round shrinks the model.
+    Workers average by a product. In TensorFloat-32, a ring's weights add up to 0.9998, so the model shrinks.
     """
     for products in (torch.backends.cuda.matmul, torch.backends.mkldnn.matmul):  # type: ignore[attr-defined]
         undo_at_end(partial(setattr, products, "fp32_precision", products.fp32_precision))

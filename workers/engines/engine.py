@@ -43,7 +43,6 @@ from decentralized.workers.engines.row_layout import (
     ties_of,
 )
 from decentralized.workers.engines.step_batch import Batch
-from decentralized.workers.engines.step_graph import fall_back
 
 R = TypeVar("R")
 
@@ -135,7 +134,8 @@ class Engine:
 
     def give_up_graph(self, error: Exception) -> None:
         """Become the plain loop after this error of a graph, or raise it."""
-        fall_back(error, self.may_fall_back)
+        if not self.may_fall_back:
+            raise error
         self.name = "loop"
         self.has_fallen_back = True
 

@@ -17,7 +17,6 @@ from __future__ import annotations
 import contextlib
 import dataclasses
 import gc
-import warnings
 from collections.abc import Callable, Iterator
 from functools import cache, partial
 from typing import NamedTuple, Protocol
@@ -42,16 +41,6 @@ class RecordingFailed(UsageError):
 
 
 GRAPH_ERRORS = (RecordingFailed, torch.OutOfMemoryError)
-
-
-def fall_back(error: Exception, is_allowed: bool) -> None:
-    """Warn that the plain loop replaces a graph that has failed. Raise the error if the user asked for the graph."""
-    if not is_allowed:
-        raise error
-    reason = "a CUDA graph does not fit into the GPU's memory"
-    if isinstance(error, RecordingFailed):
-        reason = str(error).removesuffix(USE_LOOP)
-    warnings.warn(f"{reason}: going on with --engine loop, which may be slower", stacklevel=1)
 
 
 def compare_with_loop(recorded_RX: Tensor, plain_RX: Tensor, what: str) -> None:

@@ -340,7 +340,7 @@ def test_damaged_retrainings_are_made_again(tmp_path, damage, capsys):
     kept.write_text(damage)
     capsys.readouterr()
     prune(tmp_path, *words)
-    assert "retraining again" in capsys.readouterr().err
+    assert "damaged" not in capsys.readouterr().err and kept.read_text() == text
     assert command.load(run / "audit.json") == before
 
 
