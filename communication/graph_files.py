@@ -77,6 +77,10 @@ def read_topology_file(path: str | Path, num_workers: int) -> tuple[sp.csr_array
 
 def say_direction(name: str, matrix: sp.csr_array, reason: str) -> None:
     """Say who sends to whom on an edge of a directed graph, since tools differ in this."""
+    links = matrix > 0
+    has_unit_sums = all(np.abs(matrix.sum(axis=axis) - 1).max() <= ROW_SUM_TOLERANCE for axis in (0, 1))
+    if (links != links.T).nnz == 0 and not has_unit_sums:  # all edges go both ways, and the sums show who receives
+        return
     excess = sp.coo_array(matrix - matrix.T)
     if excess.data.max(initial=0) > ROW_SUM_TOLERANCE:
         receiver, sender = (int(ends[excess.data.argmax()]) for ends in (excess.row, excess.col))

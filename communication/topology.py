@@ -21,7 +21,7 @@ from typing import Any
 import numpy as np
 import scipy.sparse as sp
 from scipy.sparse.csgraph import connected_components
-from scipy.sparse.linalg import ArpackNoConvergence, eigs
+from scipy.sparse.linalg import ArpackNoConvergence, eigs, lsqr
 
 from decentralized.communication.graph_files import ROW_SUM_TOLERANCE, normalize_rows
 from decentralized.communication.graph_objects import call_graph, read_graph
@@ -114,6 +114,13 @@ class Topology:
         else:
             return None
         return float(1.0 - min(1.0, np.sort(moduli)[-2]))
+
+    def compute_shares(self) -> np.ndarray:
+        """Return each worker's share [N] in the model on which gossip agrees: the stationary distribution."""
+        N = self.num_workers
+        period_NN = reduce(lambda product, matrix: matrix @ product, self.matrices)
+        equations = sp.vstack([period_NN.T - sp.eye_array(N), np.ones((1, N))])
+        return lsqr(equations, np.append(np.zeros(N), 1.0), atol=1e-12, btol=1e-12, iter_lim=20 * N)[0]
 
     def to_json(self) -> dict[str, Any]:
         """Return the graph as JSON values, with some derived numbers. ``from_json`` reads it back."""
