@@ -113,7 +113,7 @@ def main(argv: Sequence[str] | None = None) -> None:
         "--title",
         nargs="+",
         metavar="TEXT",
-        help='a title for the figure, or one for each panel; "" removes all titles',
+        help='a title for the figure, or one for each panel; "" removes all titles, and $x^2$ is a formula',
     )
     paper.add_argument(
         "--names",

@@ -6,7 +6,6 @@ than the figure. How much room they have is known only after the layout, so this
 
 from __future__ import annotations
 
-import textwrap
 from collections.abc import Iterator
 from itertools import permutations
 
@@ -14,6 +13,8 @@ from matplotlib.axes import Axes
 from matplotlib.figure import Figure
 from matplotlib.text import Text
 from matplotlib.transforms import BboxBase
+
+from decentralized.visualization.drawing.formula_text import fill_line
 
 MOST_PASSES = 4
 FEWEST_LETTERS = 8  # of a line
@@ -93,7 +94,7 @@ def _break_lines(text: Text, longest: float) -> float:
     lines = text.get_text().split("\n")
     letters = max(FEWEST_LETTERS, int(max(map(len, lines)) * longest / _measure_length(text)) - 1)
     has_formula = "$" in text.get_text()  # which must stay in one piece
-    broken = [textwrap.fill(line, letters, break_long_words=not has_formula, break_on_hyphens=False) for line in lines]
+    broken = [fill_line(line, letters, break_long_words=not has_formula) for line in lines]
     text.set_text("\n".join(broken))
     added_lines = text.get_text().count("\n") + 1 - len(lines)
     return 0.0 if _is_upright(text) else added_lines * LINE_HEIGHT * float(text.get_fontsize())

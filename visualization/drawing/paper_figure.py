@@ -6,7 +6,6 @@ Panels that would become too narrow side by side go below each other.
 from __future__ import annotations
 
 import re
-import textwrap
 from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any
@@ -18,12 +17,14 @@ from matplotlib.figure import Figure
 from matplotlib.gridspec import GridSpec, GridSpecBase, GridSpecFromSubplotSpec
 from matplotlib.legend import Legend
 from matplotlib.lines import Line2D
+from matplotlib.mathtext import MathTextParser
 from matplotlib.patches import FancyArrowPatch, Patch
 from matplotlib.text import Text
 from matplotlib.ticker import MaxNLocator
 
 from decentralized.utils.errors import UsageError
 from decentralized.visualization.drawing.fonts import add_fonts, measure_text
+from decentralized.visualization.drawing.formula_text import FORMULA, fill_line
 from decentralized.visualization.drawing.overhang import fit_overhanging_texts
 from decentralized.visualization.drawing.style import style
 
@@ -362,9 +363,17 @@ def _set_titles(figure: Figure, panels: Sequence[Axes], titles: Sequence[str]) -
 
 
 def _escape(title: str) -> str:
-    r"""Return a title in which dollars are a formula only in pairs, as in LaTeX; \n begins a line."""
-    title = title.replace("\\n", "\n")
-    return title if title.count("$") % 2 == 0 else title.replace("$", r"\$")
+    r"""Return a title whose dollars are text unless they enclose a formula. Outside these, \n begins a line."""
+    parts = FORMULA.split(title)
+    for formula in parts[1::2]:
+        try:
+            MathTextParser("path").parse(formula)
+        except ValueError as error:
+            raise UsageError(
+                f"Matplotlib cannot draw the formula {formula} in the title: simplify it, or write \\$ for a dollar."
+            ) from error
+    parts[::2] = [re.sub(r"\\?\$", r"\\$", text.replace("\\n", "\n")) for text in parts[::2]]
+    return "".join(parts)
 
 
 def _wrap_others(figure: Figure, kept: Sequence[_Panel]) -> float:
@@ -379,8 +388,7 @@ def _wrap_others(figure: Figure, kept: Sequence[_Panel]) -> float:
 def _wrap_text(text: Text, room: float) -> float:
     letters = max(8, int(room * 72 / (LETTER * float(text.get_fontsize()))))
     letters += len("$^{}$") * text.get_text().count("$10^{")  # what a power of ten has besides its letters
-    lines = [textwrap.fill(line, letters, break_long_words=False, break_on_hyphens=False)
-             for line in text.get_text().split("\n")]  # fmt: skip
+    lines = [fill_line(line, letters, break_long_words=False) for line in text.get_text().split("\n")]
     more = "\n".join(lines).count("\n") - text.get_text().count("\n")
     text.set_text("\n".join(lines))
     return 1.2 * float(text.get_fontsize()) / 72 * more

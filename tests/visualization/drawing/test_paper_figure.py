@@ -14,6 +14,7 @@ from matplotlib.image import imread
 
 from decentralized.utils.errors import UsageError
 from decentralized.visualization import plot_command
+from decentralized.visualization.drawing.formula_text import fill_line
 from decentralized.visualization.drawing.paper_figure import find_panels, fit_figure
 from decentralized.visualization.drawing.style import save, style
 from decentralized.visualization.plots.figures import list_figures
@@ -134,3 +135,27 @@ def test_refusals_are_one_line(finished_run, words, said, capsys, tmp_path, monk
     assert plot_command.main([str(finished_run), *words]) == 2
     error = capsys.readouterr().err
     assert said in error and error.count("\n") == 1 and not list(tmp_path.iterdir())
+
+
+@pytest.mark.parametrize(
+    ("title", "shown"),
+    [
+        ("Loans of $500 (10%) to $900", r"Loans of \$500 (10%) to \$900"),
+        ("$5-$9", r"\$5-\$9"),
+        ("5$ or 9$", r"5\$ or 9\$"),
+        (r"$\nu = 2$ for \$5\nor $9", "$\\nu = 2$ for \\$5\nor \\$9"),
+    ],
+)
+def test_prices_in_a_title_are_text_and_formulas_stay(title, shown):
+    figure = Figure()
+    axes = figure.add_subplot()
+    fit_figure(figure, titles=[title])
+    assert axes.get_title("left") == shown
+
+
+def test_a_formula_that_cannot_be_drawn_is_refused_and_none_is_broken():
+    figure = Figure()
+    figure.add_subplot()
+    with pytest.raises(UsageError, match="cannot draw the formula"):
+        fit_figure(figure, titles=[r"$\textsc{Dice}$ on a ring"])
+    assert fill_line("one $a + b$ or $c + d$", 8, break_long_words=False) == "one\n$a + b$\nor\n$c + d$"
