@@ -153,7 +153,7 @@ def test_metrics_may_be_torn_but_not_broken(folder):
     path.write_bytes(intact + b'{"round": 9')  # by a kill
     assert not refusal(DRAWN_BY["stage1/metrics.jsonl"], folder)
     path.write_bytes(b"")
-    assert not refusal(DRAWN_BY["stage1/metrics.jsonl"], folder)
+    assert "it ends at round 0" in refusal(DRAWN_BY["stage1/metrics.jsonl"], folder)
     path.write_bytes(b"{}\n" + intact)
     assert f"{path} is damaged (line 1" in refusal(DRAWN_BY["stage1/metrics.jsonl"], folder)
 

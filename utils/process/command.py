@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import atexit
 import contextlib
+import errno
 import functools
 import gc
 import os
@@ -207,7 +208,10 @@ def _print_reason(error: BaseException) -> int | None:
         return AWAITS
     if gaps := explain_import_error(error, in_notebook()):
         return refusal(gaps)
-    if isinstance(error, UsageError | OSError):  # OSError: a path that cannot be used, a full disk
+    if isinstance(error, OSError) and error.errno in (errno.ENOSPC, errno.EDQUOT):
+        what = error.filename or "a file"
+        return refusal(f"cannot write {what}: {error.strerror}; free some disk space, and run the command again.")
+    if isinstance(error, UsageError | OSError):  # OSError: a path that cannot be used
         return refusal(error)
     if shortage := describe_memory_error(error):
         return refusal(shortage)

@@ -100,8 +100,9 @@ def _acquire(folder: Path, other: str) -> int | None:
     else:
         raise UsageError(f"cannot create {folder}, because another process deletes it: choose another --results_dir.")
     who = {"pid": os.getpid(), "host": platform.node(), "command": sys.argv}
-    os.ftruncate(descriptor, 0)
-    os.write(descriptor, f" {json.dumps(who)}".encode()[:4096])
+    with contextlib.suppress(OSError):  # on a full disk, the lock holds without a name
+        os.ftruncate(descriptor, 0)
+        os.write(descriptor, f" {json.dumps(who)}".encode()[:4096])
     return descriptor
 
 

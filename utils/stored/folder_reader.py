@@ -17,7 +17,7 @@ from typing import Any
 
 from decentralized.utils.errors import UsageError
 from decentralized.utils.stored import schema, team_stages
-from decentralized.utils.stored.checked_json import Number, Numbers, Record, read_json, read_lines
+from decentralized.utils.stored.checked_json import Number, Numbers, Record, damaged, read_json, read_lines
 from decentralized.utils.stored.formats import NewerFormat
 from decentralized.utils.stored.run_result import Metric, Result
 from decentralized.utils.stored.upgrade import read_run_config, upgrade_comparison
@@ -362,9 +362,19 @@ class RunFolder:
     def read_evaluations(self) -> list[schema.Evaluation]:
         """Read the curves of the training, an entry for each logged round."""
         self.check_stage()
-        path = self.metrics_path
-        lines = [Record(path, line, f"line {k}") for k, (line, _) in enumerate(read_lines(path), start=1)]
+        lines = [Record(self.metrics_path, line, f"line {k}") for k, line in enumerate(self.read_log(), start=1)]
         return schema.convert_evaluations(lines, self.read_metric().name)
+
+    def read_log(self) -> list[dict[str, Any]]:
+        """Read the lines of metrics.jsonl. Raise DamagedFile if they end before the finished training does."""
+        summary = read_json(self.summary_path) if self.summary_path.is_file() else {}  # first: the run may end now
+        lines = [line for line, _ in read_lines(self.metrics_path)]
+        rounds = summary.get("rounds_trained", summary.get("rounds"))
+        last_round = lines[-1]["round"] if lines else 0
+        is_private_team = isinstance(summary.get("team"), dict) and "epsilon" in summary["team"]  # it logs no rounds
+        if isinstance(rounds, int) and last_round < rounds and not is_private_team:
+            raise damaged(self.metrics_path, f"it ends at round {last_round} of {rounds}")
+        return lines
 
     def read_graph(self) -> schema.Graph:
         """Read the communication graph."""

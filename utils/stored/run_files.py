@@ -92,7 +92,7 @@ class MetricsLog:
 
 def read_metrics(run_dir: PathLike) -> list[dict[str, Any]]:
     """The lines of a stage directory's metrics.jsonl (one a logged round)."""
-    return MetricsLog(RunFolder(run_dir).metrics_path).read()
+    return RunFolder(run_dir).read_log()
 
 
 def read_summary(run_dir: PathLike) -> dict[str, Any]:
