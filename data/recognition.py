@@ -47,7 +47,6 @@ from decentralized.data.tables.table_files import (
     Table,
     choose_tables,
     is_table,
-    long_cells,
     plain_name,
     read_table,
     suffix_of,
@@ -287,8 +286,7 @@ def _kinds_of_table(
     named this file, and no folder."""
     if suffix_of(file) == ".txt" and _is_prose(file):
         return []
-    with long_cells():
-        table = read_table(file, beginning=True)
+    table = read_table(file, beginning=True)
     if any(_names_files(column, stems) for _, column in table.cells.items()):
         return []
     if is_alone:

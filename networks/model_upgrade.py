@@ -76,6 +76,7 @@ def upgrade_reading(stored: Mapping[str, Any]) -> dict[str, Any]:
     reading = dict(stored)
     reading_format = reading.pop("rules", 8)  # recorded since format 9
     if reading.get("kind") in ("table", "text", "series"):
+        reading["reads_one_sheet"] = True
         if reading_format <= 8:
             reading["is_inexact"] = True
         if reading_format <= 12:

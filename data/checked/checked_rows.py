@@ -14,7 +14,7 @@ from decentralized.data.core.file_search import listed
 from decentralized.data.corrections.correction_file import BadRow, CorrectionRow
 from decentralized.data.corrections.label_cells import NameIndex
 from decentralized.data.labelling.sample_list import PARTS
-from decentralized.data.tables.table_files import long_cells, plain_name, read_table, shortened
+from decentralized.data.tables.table_files import plain_name, read_table, shortened
 from decentralized.utils.errors import UsageError, name_flag
 
 VAL = "val"  # the word by which the given validation and test sets count as checked
@@ -87,8 +87,7 @@ def read_sheet(path: str, table: UserTable | None) -> list[CheckedRow]:
     """Return the filled rows of a sheet. Refuse one that shows other samples than the table has in these lines."""
     flag = f"{name_flag('checked_labels')} {path}"
     try:
-        with long_cells():
-            sheet = read_table(Path(path)).with_names(SHEET_COLUMNS[:2])
+        sheet = read_table(Path(path)).with_names(SHEET_COLUMNS[:2])
     except UsageError as error:
         raise UsageError(f"{name_flag('checked_labels')}: {error}") from error
     names = [plain_name(name) if plain_name(name) in SHEET_COLUMNS else name for name in sheet.cells]

@@ -96,8 +96,7 @@ def _read_sources(path: Path, request: RoleRequest) -> list[Source]:
         return [
             Source(table, f"{displayable(os.path.relpath(table.file, path))}, line", part) for table, part in splits
         ]
-    with long_cells():
-        return read_sources(path, request.content_names or request.label_names)[0]
+    return read_sources(path, request.content_names or request.label_names)[0]
 
 
 def _request_roles(dataset_name: str, path: Path, options: ReadOptions) -> RoleRequest | None:

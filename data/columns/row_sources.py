@@ -25,6 +25,7 @@ from decentralized.data.tables.cell_style import USUAL_STYLE, CellStyle
 from decentralized.data.tables.earlier_runs import leave_out_runs
 from decentralized.data.tables.folder_columns import add_folder_columns, read_folder_columns
 from decentralized.data.tables.headers import name_table
+from decentralized.data.tables.limits import check_cells, check_column_count
 from decentralized.data.tables.nested_cells import hold_cells, write_cell
 from decentralized.data.tables.nested_columns import unpack_vectors
 from decentralized.data.tables.notation import write_cells
@@ -34,6 +35,7 @@ from decentralized.utils.errors import UsageError
 from decentralized.utils.process.notes import NoteKind, get_kind
 
 SUBMISSION = re.compile(r"submission", re.IGNORECASE)  # the form of an answer, on Kaggle
+FRAME = Path("the DataFrame")
 EXACT = 2**53  # whole numbers that a float64 tells apart
 
 
@@ -221,13 +223,14 @@ def join_cells(tables: Sequence[Table], column: Column) -> pd.Series:
 def tabulate_frame(frame: pd.DataFrame, style: CellStyle = USUAL_STYLE) -> Table:
     """Return a DataFrame as a table with names and declared types: numbers stay floats, and all else becomes text.
     Raises UsageError where two columns have one name."""
+    check_column_count(FRAME, frame.shape[1])
     names = [table_files.one_line(str(name)) or f"column {k + 1}" for k, name in enumerate(frame.columns)]
     if len(set(names)) < len(names):
         twice = next(name for name in names if names.count(name) > 1)
         raise UsageError(f"the column {twice!r} of the DataFrame is duplicated: rename or delete one.")
     frame = frame.set_axis(names, axis=1).reset_index(drop=True)
     cells = pd.DataFrame({name: _convert_column(frame[name], style) for name in names}, index=frame.index)
-    return Table(Path("the DataFrame"), cells, np.arange(len(frame)), "", types=table_files.find_types(frame))
+    return Table(FRAME, cells, np.arange(len(frame)), "", types=table_files.find_types(frame))
 
 
 def _convert_column(column: pd.Series, style: CellStyle) -> pd.Series:
@@ -238,6 +241,7 @@ def _convert_column(column: pd.Series, style: CellStyle) -> pd.Series:
         return pd.Series(column.to_numpy(np.float32, na_value=np.nan))
     if kind == "f" or kind in "iu" and not (column.abs() > EXACT).any():
         return pd.Series(column.to_numpy(np.float64, na_value=np.nan))
+    check_cells(column, lambda row: f"{FRAME}, row {row} of {column.name}")
     if kind in "OS" and table_files.has_nested_values(column, style):
         return pd.Series(hold_cells(column), dtype=object)
     try:

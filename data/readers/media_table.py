@@ -30,7 +30,7 @@ from decentralized.data.labelling.table_of_files import list_samples, read_label
 from decentralized.data.readers.image_files import PICTURE_FORMATS
 from decentralized.data.tables.headers import name_table
 from decentralized.data.tables.nested_cells import FEW_CELLS, read_cell
-from decentralized.data.tables.table_files import Table, long_cells, read_table
+from decentralized.data.tables.table_files import Table, read_table
 from decentralized.data.tables.unread_files import is_data_table
 from decentralized.utils.errors import MissingPackage, UsageError
 from decentralized.utils.process.notes import get_fact
@@ -71,8 +71,7 @@ def list_media_columns(path: Path, kind: Kind) -> list[str]:
     has_loose_files = any(file.suffix.lower() in kind.suffixes for file in files)
     for file in tables[:MOST_TABLES]:
         try:
-            with long_cells():
-                readers = find_media_columns(name_table(read_table(file, beginning=True)))
+            readers = find_media_columns(name_table(read_table(file, beginning=True)))
         except UsageError as error:
             if isinstance(error.__cause__, ImportError) and needs_pyarrow and not has_loose_files:
                 raise MissingPackage(str(error)) from error
@@ -100,8 +99,7 @@ def read_media_tables(path: Path, options: ReadOptions, kind: Kind) -> Arrays | 
 
     # 1. Read the tables. Their files wait on the disk.
     request = RoleRequest("media", options, media=names[:1])
-    with long_cells():
-        sources, notes = read_sources(path, request.label_names)
+    sources, notes = read_sources(path, request.label_names)
     sources, roles, column_notes = prepare_sources(sources, request)
     cells = pd.concat([source.table.cells for source in sources], ignore_index=True)
     if names[0] not in cells:

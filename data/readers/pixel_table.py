@@ -29,15 +29,7 @@ from decentralized.data.labelling.label_columns import read_classes
 from decentralized.data.labelling.part_names import check_part_cells
 from decentralized.data.tables.headers import name_table
 from decentralized.data.tables.notation import parse_amounts
-from decentralized.data.tables.table_files import (
-    RARE_SUFFIXES,
-    Table,
-    is_table,
-    long_cells,
-    plain_name,
-    read_table,
-    suffix_of,
-)
+from decentralized.data.tables.table_files import RARE_SUFFIXES, Table, is_table, plain_name, read_table, suffix_of
 from decentralized.data.tables.unread_files import is_data_table
 from decentralized.utils.errors import UsageError
 
@@ -131,8 +123,7 @@ def read_pixels(cells: pd.DataFrame, roles: ColumnRoles, source_R: np.ndarray, p
 
 def list_pixel_rows(file: str) -> list[HeldFile]:
     """Return an image file for each row of a table of new samples; none if it has no pixels."""
-    with long_cells():
-        table = name_table(read_table(Path(file)), is_new=True)
+    table = name_table(read_table(Path(file)), is_new=True)
     if not has_pixels(table, ReadOptions()):
         return []
     roles = decide_roles([table], RoleRequest("pixels", ReadOptions()))

@@ -51,7 +51,6 @@ from decentralized.data.tables.table_files import (
     LINES,
     SHEETS,
     Table,
-    long_cells,
     plain_name,
     read_table,
     shortened,
@@ -144,8 +143,7 @@ def _read_tables(path: Path, files: list[Path], options: ReadOptions) -> Found:
     notes: list[str] = []
     if path.is_dir():
         files, notes = leave_out_other_splits(path, files)
-    with long_cells():
-        tables = [read_table(file) for file in files]
+    tables = [read_table(file) for file in files]
     tables = [_named(table, options.text_column) for table in tables]
     if path.is_dir():
         tables = [add_folder_columns(table, read_folder_columns(table.file.relative_to(path))) for table in tables]
@@ -410,11 +408,10 @@ def rows_of_text(file: Path, known: str | None = None, style: CellStyle = USUAL_
     no column is called so, or as theirs usually are."""
     if not is_text_table(file) and suffix_of(file) == ".json":
         return [(displayable(str(file)), text_of(file)[0])]
-    with long_cells():
-        whole = read_table(file, style=style)
-        upper_cells = whole.cells.iloc[:SAMPLE].to_numpy().flat
-        has_known = bool(known) and plain_name(str(known)) in map(plain_name, upper_cells)
-        table = _named(whole, known if has_known else None)
+    whole = read_table(file, style=style)
+    upper_cells = whole.cells.iloc[:SAMPLE].to_numpy().flat
+    has_known = bool(known) and plain_name(str(known)) in map(plain_name, upper_cells)
+    table = _named(whole, known if has_known else None)
     if not style.prints_nested:
         if known and not has_known:  # it may be a key of an object
             has_known = find_name(list(unpack_cells(table).cells), [known]) is not None

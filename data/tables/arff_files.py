@@ -14,6 +14,7 @@ import numpy as np
 import pandas as pd
 
 from decentralized.data.tables.cell_style import USUAL_STYLE, CellStyle
+from decentralized.data.tables.limits import check_column_count
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.notes import Note, NoteKind
 
@@ -50,6 +51,7 @@ def parse_arff(
     has_exact_cells = not style.is_inexact
     lines = _iterate_lines(text)
     attributes = _read_attributes(file, lines)
+    check_column_count(file, len(attributes.names))
     rows, line_numbers, weight_count = _read_rows(file, lines, len(attributes.names), drops_weights=has_exact_cells)
     cells = pd.DataFrame([attributes.names, *rows], dtype=object)
 

@@ -14,6 +14,7 @@ import pandas as pd
 
 from decentralized.data.core.held_files import Spool
 from decentralized.data.tables.cell_style import USUAL_STYLE, CellStyle
+from decentralized.data.tables.limits import check_column_count
 from decentralized.data.tables.nested_cells import hold_bytes
 from decentralized.utils.files import parse_json
 
@@ -56,6 +57,7 @@ def read_arrow(file: Path, rows: int | None, style: CellStyle) -> pd.DataFrame:
 
     with pa.OSFile(str(file)) as stream:
         schema, _ = _open_arrow(stream)
+    check_column_count(file, len(schema))
     binary = _list_binary_columns(schema)
     plain = [name for name in schema.names if name not in binary]
     batches = list(_read_batches(file, plain, rows))

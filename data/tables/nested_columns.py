@@ -18,6 +18,7 @@ import numpy as np
 import pandas as pd
 
 from decentralized.data.core.held_files import HeldFile
+from decentralized.data.tables.limits import check_column_count
 from decentralized.data.tables.nested_cells import NestedCell, has_nested_cells, hold_cells, list_texts, read_cell
 from decentralized.data.tables.table_files import Table, find_types, one_line, plain_name
 from decentralized.utils.errors import UsageError
@@ -45,6 +46,7 @@ def unpack_cells(table: Table, kept: Collection[str] = ()) -> Table:
         for new_name, new_cells, kind in _unpack_column(name, cells, types.pop(name, ""), kept, taken):
             columns[new_name] = new_cells
             types[new_name] = kind
+            check_column_count(table.file, len(columns))
     return replace(table, cells=pd.DataFrame(columns, index=table.cells.index), types=types)
 
 
@@ -94,6 +96,8 @@ def unpack_vectors(table: Table, kept: Collection[str] = ()) -> Table:
     vectors = {name: _stack_vectors(table.cells[name]) for name in names}
     if all(vectors_RF is None for vectors_RF in vectors.values()):
         return table
+    added_count = sum(vectors_RF.shape[1] - 1 for vectors_RF in vectors.values() if vectors_RF is not None)
+    check_column_count(table.file, table.cells.shape[1] + added_count)
     frames, types = [], dict(table.types)
     for name, cells in table.cells.items():
         vectors_RF = vectors.get(name)

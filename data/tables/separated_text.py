@@ -9,6 +9,7 @@ import csv
 import io
 import re
 from collections import Counter
+from collections.abc import Iterator
 from functools import partial
 from itertools import islice
 from pathlib import Path
@@ -16,30 +17,27 @@ from pathlib import Path
 import numpy as np
 import pandas as pd
 
+from decentralized.data.tables.limits import SEPARATORS, check_column_count
 from decentralized.utils.errors import UsageError
 
 SAMPLE = 200  # rows by which separators and headers are found
 FEW_COLUMNS = 100
-SEPARATORS = "\t;,|"
+SAMPLE_LETTERS = 2**22  # after which three lines suffice
 PLAIN_QUOTE = "\ue000"  # stands for a quotation mark that is a letter while a table is parsed
 WRAPPED = re.compile(r'^"((?:[^"\n]|"")*+)"$', re.MULTILINE)  # a line that is one cell in quotes
+QUOTED_CELL = re.compile(r'(?<![^\t;,|\n])"[^"]*+(?:""[^"]*+)*+"(?![^\t;,|\n])')
+RECORD = re.compile(rf'(?:[^"\n]++|{QUOTED_CELL.pattern}|")*+\n?')  # a line, or several where a quoted cell spans them
 NUMBER = re.compile(r"[+-]?[.,]?\d[\d.,]*(?:[eE][+-]?\d+)?")
 
 
-def find_separator(file: Path, text: str, is_csv: bool = False) -> str:
+def find_separator(text: str, is_csv: bool = False) -> str:
     """Return the separator by which most of the first lines have the same number of cells, of two or more; blanks where
     no other does. ``is_csv``: the name of the file says so, and blanks are likelier to stand in cells."""
     lines = _take_lines(text)
-    shares, failed = dict.fromkeys(SEPARATORS + " ", 0.0), None
+    shares = dict.fromkeys(SEPARATORS + " ", 0.0)
     for separator in shares:
-        try:
-            widths = Counter(map(len, csv.reader(lines, delimiter=separator, skipinitialspace=True)))
-        except csv.Error as error:  # a cell would be too long
-            failed = error
-            continue
+        widths = Counter(map(len, csv.reader(lines, delimiter=separator, skipinitialspace=True)))
         shares[separator] = max((count for width, count in widths.items() if width > 1), default=0)
-    if failed and not any(shares.values()):
-        raise _no_table(file, failed) from failed
     shares[" "] /= 2
     if is_csv and shares[" "] and not _has_blanks_between_columns(lines):
         shares[" "] = 0
@@ -47,9 +45,23 @@ def find_separator(file: Path, text: str, is_csv: bool = False) -> str:
 
 
 def _take_lines(text: str) -> list[str]:
-    """Return the first lines that are not empty."""
-    lines = (found[0] for found in islice(re.finditer(r".*\n|.+", text), 2 * SAMPLE))
-    return [line for line in lines if line.strip()][:SAMPLE]
+    """Return the first lines that are not empty, without the documents in their cells: the commas and semicolons of
+    one document would outvote the rows."""
+    lines: list[str] = []
+    for record in islice(RECORD.finditer(text), 2 * SAMPLE):
+        lines += filter(str.strip, _iterate_lines(QUOTED_CELL.sub(_drop_document, record[0])))
+        if len(lines) >= SAMPLE or (len(lines) >= 3 and record.end() > SAMPLE_LETTERS):
+            break
+    return lines[:SAMPLE]
+
+
+def _drop_document(cell: re.Match[str]) -> str:
+    return '"text"' if "\n" in cell[0] else cell[0]
+
+
+def _iterate_lines(text: str) -> Iterator[str]:
+    """Yield the lines with their ends. io.StringIO would take four bytes for each letter."""
+    return (line[0] for line in re.finditer(r".*\n|.+", text))
 
 
 def _has_blanks_between_columns(lines: list[str]) -> bool:
@@ -60,28 +72,28 @@ def _has_blanks_between_columns(lines: list[str]) -> bool:
     return width > 1 and 2 * sum(has_numbers) >= len(rows) and (len(rows[0]) == width or not has_numbers[0])
 
 
-def mend_quotes(file: Path, text: str) -> tuple[str, list[str]]:
+def mend_quotes(text: str) -> tuple[str, list[str]]:
     """Repair quotation marks that do not follow the rules of CSV. Return the text, and a note if it was repaired."""
-    unescaped = _mend_escaped_quotes(file, text)
+    unescaped = _mend_escaped_quotes(text)
     if unescaped is not None:
         return unescaped, ["quotation marks behind a backslash are letters"]
-    unwrapped = _mend_wrapped_rows(file, text)
+    unwrapped = _mend_wrapped_rows(text)
     if unwrapped is not None:
         return unwrapped, ["rows that are wholly in quotation marks are split"]
     return text, []
 
 
-def _mend_escaped_quotes(file: Path, text: str) -> str | None:
+def _mend_escaped_quotes(text: str) -> str | None:
     """Treat quotation marks after a backslash as letters, as databases mean them. Return None unless that makes the
     rows more equal in width."""
     if '\\"' not in text:
         return None
-    separator = find_separator(file, text)
+    separator = find_separator(text)
     mended = re.sub(r'\\(["\\])', _unescape, text)
     return mended if _count_widths(mended, separator) < _count_widths(text, separator) else None
 
 
-def _mend_wrapped_rows(file: Path, text: str) -> str | None:
+def _mend_wrapped_rows(text: str) -> str | None:
     """Remove the quotation marks around whole rows, which a spreadsheet adds when it takes a row for one cell. Return
     None unless that gives all rows the same width."""
     if not text.startswith('"') and '\n"' not in text:
@@ -93,7 +105,7 @@ def _mend_wrapped_rows(file: Path, text: str) -> str | None:
         return None
 
     mended = WRAPPED.sub(partial(_unwrap_row, is_every_row_wrapped=is_every_row_wrapped), text)
-    separator = find_separator(file, mended)
+    separator = find_separator(mended)
     if separator not in SEPARATORS or separator not in lines[0] or _count_widths(mended, separator) != 1:
         return None
     was_valid = not is_every_row_wrapped and _count_widths(text, separator) <= 1
@@ -114,14 +126,11 @@ def _unescape(found: re.Match[str]) -> str:
 
 def _count_widths(text: str, separator: str) -> float:
     """Return how many different numbers of cells the rows have; infinitely many where a quotation mark is amiss."""
-    limit = csv.field_size_limit(len(text) + 1)
     try:
-        rows = csv.reader(io.StringIO(text), delimiter=separator, skipinitialspace=True, strict=True)
+        rows = csv.reader(_iterate_lines(text), delimiter=separator, skipinitialspace=True, strict=True)
         return len(set(map(len, rows)) - {0})
     except csv.Error:
         return np.inf
-    finally:
-        csv.field_size_limit(limit)
 
 
 def split_cells(file: Path, text: str, separator: str) -> tuple[pd.DataFrame, np.ndarray]:
@@ -166,7 +175,7 @@ def has_plain_quotes(text: str, separator: str) -> bool:
 
 def _width(file: Path, text: str, separator: str) -> int:
     """Return the most cells of a row. Refuse a row with far more than others: each would get as many."""
-    width = max((line.count(separator) for line in io.StringIO(text)), default=0) + 1
+    width = max((line.count(separator) for line in _iterate_lines(text)), default=0) + 1
     if width <= FEW_COLUMNS:
         return width
     width_R = count_cells(file, text, separator)  # separators may stand in quotes
@@ -176,12 +185,13 @@ def _width(file: Path, text: str, separator: str) -> int:
             f"{file}, row {longest + 1} has {width:,} cells, far more than the other rows: check whether the file is "
             "damaged"
         )
+    check_column_count(file, width)
     return width
 
 
 def count_cells(file: Path, text: str, separator: str) -> np.ndarray:
     """Return how many cells each row has."""
-    lines = io.StringIO(text)
+    lines = _iterate_lines(text)
     if '"' not in text:
         return np.array([line.count(separator) + 1 for line in lines])
     try:

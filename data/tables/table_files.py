@@ -35,6 +35,7 @@ from decentralized.data.tables.arff_files import parse_arff
 from decentralized.data.tables.arrow_files import open_parquet, read_arrow, read_parquet
 from decentralized.data.tables.cell_style import USUAL_STYLE, CellStyle
 from decentralized.data.tables.json_files import parse_lines, parse_records
+from decentralized.data.tables.limits import check_cells, check_column_count, check_lines, check_separated
 from decentralized.data.tables.nested_cells import hold_cells, is_nested_type, write_cell
 from decentralized.data.tables.separated_text import (
     PLAIN_QUOTE,
@@ -45,6 +46,7 @@ from decentralized.data.tables.separated_text import (
     mend_quotes,
     split_cells,
 )
+from decentralized.data.tables.sheets import join_sheets
 from decentralized.utils.errors import UsageError, in_short
 from decentralized.utils.files import LARGEST_FILE, is_binary, read_bytes
 from decentralized.utils.process.machine import free_memory
@@ -192,7 +194,7 @@ def suffix_of(file: Path) -> str:
 
 @contextmanager
 def long_cells() -> Iterator[None]:
-    """A cell of the tables read in here may hold a whole book; elsewhere more than 131,072 letters are an error."""
+    """Let the module csv read a cell that holds a whole book. By itself it refuses more than 131,072 letters."""
     limit = csv.field_size_limit(LARGEST_FILE)
     try:
         yield
@@ -204,7 +206,8 @@ def read_table(file: Path, whole: bool = False, style: CellStyle = USUAL_STYLE, 
     """The cells of a file. ``whole``: its rows will be checked for missing cells. ``beginning``: the first rows are
     enough. Raises UsageError, in one line, for what is no table or too large."""
     try:
-        return _read_cells(file, whole, style, beginning)
+        with long_cells():
+            return _read_cells(file, whole, style, beginning)
     except MemoryError as error:
         raise UsageError(f"{file} does not fit into memory: keep fewer rows or columns") from error
 
@@ -215,7 +218,7 @@ def _read_cells(file: Path, whole: bool, style: CellStyle, beginning: bool) -> T
         return _typed(file, partial(_sheet if suffix in SHEETS else _columns, style, rows), style)
     if suffix in LINES or suffix == ".json":
         return _objects(file, beginning, style)
-    text, encoding = text_of(file, beginning)
+    text, encoding = text_of(file, beginning, check_separated)
     notes: list[str] = [Note(f"in {encoding}", NoteKind.ENCODING)] if encoding != "UTF-8" else []
     if suffix == ".arff":
         _check_room(file, text.count(",") + text.count("\n"))
@@ -223,14 +226,16 @@ def _read_cells(file: Path, whole: bool, style: CellStyle, beginning: bool) -> T
         notes += of_arff
         return _trimmed(Table(file, cells, line_R, "", tuple(notes), types={one_line(k): v for k, v in types.items()}))
     hint = re.match(r"sep=(.)\n", text)  # for Excel
-    text, mended = mend_quotes(file, text)
+    text, mended = mend_quotes(text)
     notes += mended
     is_csv = suffix in (".csv", ".tsv")
-    separator = hint[1] if hint else find_separator(file, text, is_csv)
+    separator = hint[1] if hint else find_separator(text, is_csv)
     if has_plain_quotes(text, separator):
         text = text.replace('"', PLAIN_QUOTE)
     _check_room(file, text.count("\n") + (0 if separator == " " else text.count(separator)))
     cells, line_R = split_cells(file, text, separator)
+    if "[" in text or "{" in text:
+        check_cells(cells.to_numpy().flat, lambda k: f"{file}, line {line_R[k // cells.shape[1]]}")
     if separator in NAMED:
         notes.insert(0, Note(f"columns separated by {NAMED[separator]}", NoteKind.SEPARATOR))
     width_R = count_cells(file, text, separator) if whole else None
@@ -269,9 +274,14 @@ def _check_room(file: Path, cells: int) -> None:
 # ---- text --------------------------------------------------------------------------------------------------------
 
 
-def text_of(file: Path, beginning: bool = False) -> tuple[str, str]:
-    """The text of a file, whose lines end in \\n, and its encoding. Raises UsageError where it is none, or too long."""
-    data = _first_lines(_content(file)) if beginning else _content(file)
+def text_of(file: Path, beginning: bool = False, check: Callable[[Path, bytes], None] | None = None) -> tuple[str, str]:
+    """The text of a file, whose lines end in \\n, and its encoding. Raises UsageError where it is none, or too long.
+    ``check`` may refuse its bytes first."""
+    data = _content(file)
+    if check:
+        check(file, data)
+    if beginning:
+        data = _first_lines(data)
     if data.count(b"\n") > MOST_ROWS:
         raise _too_long(file, data.count(b"\n"))
     text, encoding = _decoded(file, data)
@@ -322,7 +332,8 @@ def _decoded(file: Path, data: bytes) -> tuple[str, str]:
         else:
             if "\0" in text:
                 _refuse_binary(file, data)
-                raise UsageError(f"{file} is not a text file: {SAVE}")
+                line = text.count("\n", 0, text.index("\0")) + 1
+                raise UsageError(f"{file}, line {line} has a NUL character: remove it, or {SAVE}")
             return text, "UTF-8" if encoding == "utf-8-sig" else "UTF-16"
     guessed = data.decode("cp1252", errors="replace")
     mixed = re.search("[^\0-\x7f\ufffd]", data.decode("utf-8", errors="replace"))
@@ -360,14 +371,16 @@ def _typed(file: Path, read: Callable[[Path], tuple[pd.DataFrame, int, tuple[str
         raise UsageError(f"{file} cannot be read ({what}): save the table as CSV") from error
     types, cells.attrs = cells.attrs.get("types", {}), {}
     is_number_RK = None if types else np.vectorize(_is_number, otypes=[bool])(cells.to_numpy(dtype=object))
-    texts = _write_columns((column.tolist() for _, column in cells.astype(object).items()), style)
-    return _trimmed(Table(file, texts, np.arange(len(texts)) + first, "", notes, None, types, is_number_RK))
+    line_R = np.arange(len(cells)) + first
+    texts = _write_columns(file, (column.tolist() for _, column in cells.astype(object).items()), line_R, style)
+    return _trimmed(Table(file, texts, line_R, "", notes, None, types, is_number_RK))
 
 
-def _write_columns(columns: Iterable[list[Any]], style: CellStyle) -> pd.DataFrame:
+def _write_columns(file: Path, columns: Iterable[list[Any]], line_R: np.ndarray, style: CellStyle) -> pd.DataFrame:
     """Return columns of values as cells."""
     cells = {}
     for k, values in enumerate(columns):
+        check_cells(values, lambda row: f"{file}, line {line_R[row]}")
         cells[k] = hold_cells(values) if has_nested_values(values, style) else list(map(write_cell, values))
     return pd.DataFrame(cells, dtype=object)
 
@@ -396,23 +409,25 @@ def find_types(frame: pd.DataFrame) -> dict[str, str]:
 def _objects(file: Path, beginning: bool, style: CellStyle) -> Table:
     """JSON: objects whose keys are the columns. The rows of an array are numbered from 1."""
     if suffix_of(file) in LINES:
-        rows, line_numbers = parse_lines(file, text_of(file, beginning)[0])
+        rows, line_numbers = parse_lines(file, text_of(file, beginning, check_lines)[0])
     else:
         rows, line_numbers = parse_records(file, text_of(file)[0])
     if beginning and suffix_of(file) not in LINES:
         rows, line_numbers = rows[:SAMPLE], line_numbers[:SAMPLE]
     names = list(dict.fromkeys(name for row in rows for name in row))
+    check_column_count(file, len(names))
     _check_room(file, len(rows) * len(names))
-    cells = _write_columns(([name, *(row.get(name) for row in rows)] for name in names), style)
+    line_R = np.array([0, *line_numbers])
+    cells = _write_columns(file, ([name, *(row.get(name) for row in rows)] for name in names), line_R, style)
     if not names:
         return Table(file, cells, np.zeros(0, int), "")
     cells.iloc[0] = names
     types = find_types(pd.DataFrame(rows, dtype=object))
-    return _trimmed(Table(file, cells, np.array([0, *line_numbers]), "", types=types))
+    return _trimmed(Table(file, cells, line_R, "", types=types))
 
 
 def _sheet(style: CellStyle, rows: int | None, file: Path) -> tuple[pd.DataFrame, int, tuple[str, ...]]:
-    """The sheet with the most filled cells, and a note where there are others."""
+    """The table in a workbook, and a note where it has several sheets."""
     data = read_bytes(file)
     if zipfile.is_zipfile(io.BytesIO(data)):
         with zipfile.ZipFile(io.BytesIO(data)) as parts:
@@ -423,12 +438,8 @@ def _sheet(style: CellStyle, rows: int | None, file: Path) -> tuple[pd.DataFrame
     )
     if rows is not None and sum(map(len, sheets.values())) > max(map(len, sheets.values())):
         return _sheet(style, None, file)  # which one is the fullest is seen at the end
-    filled = {str(name): _count_filled(sheet) for name, sheet in sheets.items()}
-    fullest = max(filled, key=lambda name: filled[name])
-    others = [repr(one_line(name)) for name, count in filled.items() if count and name != fullest]
-    left_out = f"only the sheet {one_line(fullest)!r} is read, not {', '.join(others[:3])}"
-    notes = (Note(left_out + ", ..." * (len(others) > 3), NoteKind.NOT_READ),) if others else ()
-    sheet = sheets[fullest]
+    frames = {one_line(str(name)): sheet for name, sheet in sheets.items()}
+    sheet, notes = join_sheets(frames, may_join=not style.reads_one_sheet)
     if not style.is_inexact:
         for k in sheet:
             sheet[k] = _convert_durations(sheet[k])
@@ -448,10 +459,6 @@ def _convert_durations(column: pd.Series) -> pd.Series:
     return pd.Series([convert(value) for value in column], index=column.index, dtype=object)
 
 
-def _count_filled(sheet: pd.DataFrame) -> int:
-    return sum(int((column.map(write_cell) != "").sum()) for _, column in sheet.items())
-
-
 def _columns(style: CellStyle, rows: int | None, file: Path) -> tuple[pd.DataFrame, int, tuple[str, ...]]:
     """Parquet or Arrow, below a row of names."""
     if not file.is_file():
@@ -461,6 +468,7 @@ def _columns(style: CellStyle, rows: int | None, file: Path) -> tuple[pd.DataFra
     else:
         with open_parquet(file) as opened:
             row_count, column_count = opened.metadata.num_rows, opened.metadata.num_columns
+        check_column_count(file, column_count)
         if row_count > MOST_ROWS:
             raise _too_long(file, row_count)
         _check_room(file, min(row_count, rows or row_count) * column_count)

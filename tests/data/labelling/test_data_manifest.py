@@ -190,7 +190,7 @@ def test_labels_that_differ_in_their_spelling_alone_are_named(write, load):
         ((*CATS, "6.png,cat,anna,train", "7.png,cat,anna,train"), r"line 7 .*'6.png' does not exist .*\(2 of 7"),
         ((*CATS, "a,cat,anna,train"), "the file 'a' does not exist"),
         ((*CATS, "a/pipe.png,cat,anna,train"), "the file 'a/pipe.png' does not exist"),
-        ((*CATS, "a\0.png,cat,anna,train"), "not a text file"),
+        ((*CATS, "a\0.png,cat,anna,train"), "line \\d has a NUL character"),
         ((*CATS, "a/1.png,cat,anna,train"), "line 7 .*'a/1.png' is duplicated: it is also in line 2"),
         ((*CATS, "./a//1.png,dog,anna,test"), "'a/1.png' is duplicated: it is also in line 2"),
         ((*CATS, "/etc/passwd,cat,anna,train"), "not a path inside the folder"),
@@ -211,7 +211,6 @@ def test_labels_that_differ_in_their_spelling_alone_are_named(write, load):
         ((*CATS[:3], "3.png,dog,,train", *CATS[4:]), "line 4 .* has no group"),
         ("file,labels,split\n3.png,кот,train\n".encode("cp1251"), "line 2: not valid UTF-8"),
         (b'file,labels,split\n3.png,"cat,train\n', "not a valid CSV table"),
-        (b"file,labels,split\n3.png," + b"x" * 200_000 + b",train\n", "not a valid CSV table"),
     ],
     ids=lambda value: value if isinstance(value, str) else "",
 )
