@@ -24,7 +24,7 @@ from torch import Tensor, nn
 from torch.nn import functional as F
 
 from decentralized.attribution.kronecker import NOT_FINITE, FactorSums, InverseCurvature
-from decentralized.attribution.layer_gradients import Gradients, Layer, Tracer, list_trained
+from decentralized.attribution.layer_gradients import COMPUTED, Gradients, Layer, Tracer, list_trained
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.devices import halve_until_fit, is_accelerator, send, suspend_autocast
 from decentralized.utils.process.progress import Progress, ignored
@@ -308,14 +308,13 @@ def fit_curvatures(
 def warn_of_left_out(module: nn.Module, layers: Iterable[Layer]) -> None:
     """Warn if many trainable parameters lie in other layers, such as embeddings or an LSTM."""
     sizes = {name: parameter.numel() for name, parameter in list_trained(module).items()}
-    covered = {name for layer in layers for name in layer}
+    covered = {name.partition(COMPUTED)[0] for layer in layers for name in layer}
     left_out = {name: size for name, size in sizes.items() if name not in covered}
     share = sum(left_out.values()) / sum(sizes.values())
     if share > MOST_LEFT_OUT:
         warnings.warn(
             f"kfac leaves out {100 * share:.0f} % of the trainable parameters, such as "
-            f"'{max(left_out, key=left_out.__getitem__)}': it covers only linear layers and 1-D and 2-D convolutions "
-            "that use their weights directly",
+            f"'{max(left_out, key=left_out.__getitem__)}': it covers only linear layers and 1-D and 2-D convolutions",
             stacklevel=3,
         )
 

@@ -5,7 +5,8 @@ gradient at that position's output, the sample's gradient is the sum of g a' ove
 input, which is always 1. A layer that is called twice has twice the positions.
 
 Layers are recognized by the functions that get their weights, not by their classes. So a subclass may pad its inputs
-first, the module needs no hooks, and threads can share it.
+first, the module needs no hooks, and threads can share it. A weight that is computed from a parameter, as by
+standardizing it, is scored as the weight of a plain layer.
 
 Legend: B batch, G groups of a convolution (else 1), T positions, I inputs of a group, O its outputs, C channels.
 """
@@ -32,6 +33,7 @@ ARGUMENTS: dict[Callable[..., Tensor], tuple[str, ...]] = {
 }
 
 Layer = tuple[str, ...]  # the names of its weight, and of its bias if that is trained
+COMPUTED = " computed as "  # follows the name of the parameter from which a weight is computed
 
 
 class Gradients(NamedTuple):
@@ -83,6 +85,26 @@ class Tracer(TorchFunctionMode):
         self.calls: list[Call] = []
         self.has_routing = False
 
+    def name_tensor(self, tensor: Tensor | None) -> str | None:
+        """Return the name of a trainable parameter, or of a tensor that is computed from one of its size."""
+        if tensor is None or tensor.grad_fn is None:
+            return self.names.get(id(tensor))
+        of_layers = {call.output.grad_fn for call in self.calls} - {None}
+        names = []
+        waiting: list[Any] = [tensor.grad_fn]
+        seen = set(waiting)
+        while waiting:
+            node = waiting.pop()
+            leaf = getattr(node, "variable", None)
+            if node in of_layers or (leaf is not None and id(leaf) not in self.names):  # it depends on the samples
+                return None
+            if leaf is not None and leaf.numel() == tensor.numel():
+                names.append(self.names[id(leaf)])
+            earlier = {source for source, _ in node.next_functions if source is not None} - seen
+            seen |= earlier
+            waiting += earlier
+        return f"{min(names)}{COMPUTED}{list(tensor.shape)}" if names else None
+
     def __torch_function__(self, func: Any, types: Any, args: Any = (), kwargs: Any = None) -> Any:
         kwargs = kwargs or {}
         if func is F.multi_head_attention_forward and hasattr(torch.overrides, "redispatch_function"):
@@ -93,10 +115,10 @@ class Tracer(TorchFunctionMode):
         if func not in ARGUMENTS or not torch.is_grad_enabled() or not output.numel():
             return output
         arguments = dict(zip(ARGUMENTS[func], args, strict=False)) | kwargs
-        weight = self.names.get(id(arguments.get("weight")))
+        weight = self.name_tensor(arguments.get("weight"))
         if weight is None or arguments["weight"].dim() < 2:
             return output
-        bias = self.names.get(id(arguments.get("bias")))
+        bias = self.name_tensor(arguments.get("bias"))
         arguments["input"] = arguments["input"].detach()
         self.calls.append(Call((weight, bias) if bias else (weight,), arguments, output.requires_grad_()))
         return output.clone()  # an activation may overwrite it

@@ -7,10 +7,11 @@ import pytest
 import torch
 from torch import nn
 from torch.nn import functional as F
+from torch.nn.utils import parametrizations, parametrize
 
 from decentralized.attribution import column_moments, kfac, kronecker
 from decentralized.attribution.kfac import Batches, Resources, compute_influence
-from decentralized.attribution.layer_gradients import Gradients
+from decentralized.attribution.layer_gradients import Gradients, Tracer
 from decentralized.utils.errors import UsageError
 
 N, Q, C = 7, 3, 3
@@ -233,6 +234,35 @@ def test_the_margin_and_the_tempered_loss(monkeypatch):
     assert kfac.compute_margins(logits, labels).exp().item() == pytest.approx(0.2 / 0.8)
     monkeypatch.setattr(kfac, "TEMPERATURE", 1.0)
     torch.testing.assert_close(kfac.compute_tempered_losses(logits, labels), cross_entropy(logits, labels))
+
+
+class Standardize(nn.Module):
+    def forward(self, weight):
+        return F.normalize(weight.flatten(1) - weight.flatten(1).mean(1, keepdim=True)).view_as(weight)
+
+
+@pytest.mark.filterwarnings("ignore:kfac leaves out 10 %")  # the lengths of weight_norm
+@pytest.mark.parametrize("body", ["linear", "conv2d", "shared"])
+@pytest.mark.parametrize("is_standardized", [True, False])
+def test_a_computed_weight_is_scored_as_a_plain_one(body, is_standardized):
+    network, train, queries = make_case(*BODIES[body])
+    layer = list_layers(network)[0]
+    if is_standardized:
+        parametrize.register_parametrization(layer, "weight", Standardize())
+    else:
+        parametrizations.weight_norm(layer)
+    scores = compute_influence(network, train, queries)
+    parametrize.remove_parametrizations(layer, "weight")
+    torch.testing.assert_close(scores, compute_influence(network, train, queries))
+
+
+def test_a_weight_that_follows_from_the_samples_is_no_layer():
+    layer = nn.Linear(4, 4)
+    network = Apply(lambda x, w: F.linear(F.linear(x, w.weight.t()), w(x)), layer)
+    with Tracer(network) as tracer:
+        network(torch.ones(4, 4))
+    transposed, plain = (call.layer for call in tracer.calls)
+    assert plain == ("layers.0.weight", "layers.0.bias") and transposed[0] not in plain
 
 
 def test_layers_that_are_left_out_are_named():
