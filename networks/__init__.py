@@ -32,6 +32,7 @@ from decentralized.networks.fine_tuning import (
 )
 from decentralized.networks.frozen_parts import fix_evaluating_layers, fix_statistics, share_frozen_parts
 from decentralized.networks.kernels import guard_narrow_strided_layers
+from decentralized.networks.local_batch_norm import stop_synchronizing
 from decentralized.networks.model_files import read_model_file, write_model_file
 from decentralized.networks.own_forms import EMBEDDINGS, arrange_inputs, check_one_input, complete_outputs, restore_form
 from decentralized.networks.own_outputs import select_logits
@@ -142,6 +143,7 @@ def load_model(
             else:
                 zero_residual_branches(model)
         check_one_input(str(name), model)
+        stop_synchronizing(model)
         if next(model.parameters(), None) is None:
             raise UsageError(f"{name} has no parameters, so there is nothing to train: end it with an nn.Linear.")
         if is_of_user(NETWORKS, str(name)):

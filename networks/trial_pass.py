@@ -9,7 +9,7 @@ from __future__ import annotations
 import contextlib
 import copy
 import warnings
-from typing import cast
+from typing import Any, cast
 
 import torch
 from torch import Tensor, nn
@@ -20,6 +20,7 @@ from decentralized.networks.own_outputs import measure_logit_factor
 from decentralized.networks.randomness import seed_global_generators
 from decentralized.utils.errors import UsageError, in_short
 
+NO_HEAD = "."  # the head_name of a network whose linear layers are all hidden ones
 MIXED = 0.01  # of the outputs: a larger difference is no rounding
 RANDOM_OUTPUTS = (
     "draws random numbers in evaluation mode, so equal samples get different outputs: disable this, as in "
@@ -32,7 +33,8 @@ def check_network(
 ) -> None:
     """Raises :class:`UsageError` where the network does not take the samples, gives outputs of another shape than
     ``outputs`` a sample or other ones than a multiple of its last linear layer, or does not repeat itself in
-    evaluation. With ``has_classes`` it may end with ``log_softmax``. Detached layers are frozen."""
+    evaluation. It may have another kind of head, such as a cosine classifier.
+    With ``has_classes`` it may end with ``log_softmax``. Detached layers are frozen."""
     if isinstance(model, nn.DataParallel) or any(isinstance(part, torch.jit.ScriptModule) for part in model.modules()):
         raise UsageError(
             f"{name} is wrapped in nn.DataParallel or torch.jit, which is not supported: pass the network itself."
@@ -73,10 +75,14 @@ def check_network(
     elif of_layers and (last is None or not _alike(last[1].reshape(own_BC.shape), own_BC)):
         if last is None or not measure_logit_factor(model, model.get_submodule(last[0]), inputs_B, has_classes):
             _refuse_averaged_heads(name, of_layers, own_BC)
-            raise UsageError(
-                f"{name} {_ending(own_BC)}, but must return the outputs of its last linear layer: remove everything "
-                "after it (the loss includes the softmax or sigmoid)."
-            )
+            has_other_head = last is None or _has_later_weights(model, inputs_B)
+            if not has_other_head or _is_squashed(outputs_BC, has_classes):
+                raise UsageError(
+                    f"{name} {_ending(own_BC)}, but must return the outputs of its last layer: remove everything "
+                    "after it (the loss includes the softmax or sigmoid)."
+                )
+            last = None
+            checked.head_name = NO_HEAD  # type: ignore[assignment]
     if last is not None:  # the last one to run need not be the last one of the list of modules
         checked.head_name = last[0]  # type: ignore[assignment]
     with torch.no_grad():
@@ -189,6 +195,32 @@ def _refuse_averaged_heads(name: str, of_layers: list[tuple[str, Tensor]], outpu
         )
 
 
+def _has_later_weights(model: nn.Module, inputs_B: Tensor) -> bool:
+    """Tell whether a matrix of weights reaches the outputs without passing through an nn.Linear."""
+    matrices = [parameter for parameter in model.parameters() if parameter.dim() > 1 and parameter.requires_grad]
+    with contextlib.ExitStack() as hooks:
+        for layer in model.modules():
+            if isinstance(layer, nn.Linear):
+                hooks.enter_context(layer.register_forward_hook(lambda _, __, outputs: outputs.detach()))
+        total = model(inputs_B).sum()
+    if not matrices or not total.requires_grad:
+        return False
+    return any(gradient is not None for gradient in torch.autograd.grad(total, matrices, allow_unused=True))
+
+
+def _is_squashed(outputs_BC: Tensor, has_classes: bool) -> bool:
+    """Tell whether a softmax or a sigmoid gives the outputs. Small outputs of a new network may only look like it."""
+    steps = []
+    nodes: list[Any] = [outputs_BC.grad_fn] if outputs_BC.grad_fn else []
+    while len(nodes) == 1:  # back to where the head's weights meet the features
+        steps.append(nodes[0].name())
+        nodes = [node for node, _ in nodes[0].next_functions if node is not None]
+    if "LogSoftmaxBackward0" in steps:
+        return not has_classes or not _alike(outputs_BC.exp().sum(1), outputs_BC.new_ones(len(outputs_BC)))
+    is_inside = bool(((outputs_BC >= 0) & (outputs_BC <= 1)).all())
+    return is_inside and any(step.startswith(("Sigmoid", "Softmax")) for step in steps)
+
+
 def _alike(a: Tensor, b: Tensor) -> bool:
     return torch.allclose(a.double(), b.double(), rtol=1e-4, atol=1e-6, equal_nan=True)
 
@@ -202,13 +234,18 @@ def _ending(outputs_BC: Tensor) -> str:
     return "seems to end with Sigmoid" if inside else "changes the outputs of its last linear layer"
 
 
+def has_head(model: nn.Module) -> bool:
+    """Tell whether a network ends with a linear layer, as far as the trial pass has shown."""
+    has_linear = any(isinstance(module, nn.Linear) for module in model.modules())
+    return has_linear and getattr(model, "head_name", None) != NO_HEAD
+
+
 def find_head(model: nn.Module) -> tuple[str, nn.Linear]:
     """Return the name of the last linear layer, and the layer. Raises UsageError without one."""
     head_name = getattr(model, "head_name", None)  # as the trial pass has found it
-    if head_name is not None:
+    if head_name not in (None, NO_HEAD):
         return head_name, cast(nn.Linear, model.get_submodule(head_name))
-    linear = [(name, module) for name, module in model.named_modules() if isinstance(module, nn.Linear)]
-    if not linear:
+    if not has_head(model):
         own = model.network if hasattr(model, "remove_padding") else model  # within a wrapper for its inputs
-        raise UsageError(f"{type(own).__name__} has no nn.Linear: a network must end with one.")
-    return linear[-1]
+        raise UsageError(f"this needs a network that ends with an nn.Linear, and {type(own).__name__} does not.")
+    return [(name, module) for name, module in model.named_modules() if isinstance(module, nn.Linear)][-1]

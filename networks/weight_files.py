@@ -14,11 +14,11 @@ import safetensors.torch
 import torch
 from torch import Tensor, nn
 
-from decentralized.networks import find_head
 from decentralized.networks.architectures.states import load_state
 from decentralized.networks.fine_tuning import HEAD
 from decentralized.networks.model_files import read_metadata, read_model_file
 from decentralized.networks.pretrained import is_counter
+from decentralized.networks.trial_pass import find_head, has_head
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.progress import say_once
 
@@ -114,7 +114,7 @@ def merge_lora(state: Mapping[str, Tensor], model: nn.Module) -> dict[str, Tenso
 
 def find_plain_head(model: nn.Module) -> str | None:
     """Return the name of the last layer of a network where that is linear and its weight is a parameter."""
-    if not any(isinstance(module, nn.Linear) for module in model.modules()):
+    if not has_head(model):
         return None
     place, layer = find_head(model)
     return place if isinstance(layer.weight, nn.Parameter) else None

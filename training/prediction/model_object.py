@@ -15,7 +15,7 @@ from torch import Tensor, nn
 
 from decentralized.data.columns.encoding import encode_given
 from decentralized.data.core.kinds import Images, SampleKind, describe_samples
-from decentralized.networks import find_head
+from decentralized.networks.trial_pass import find_head, has_head
 from decentralized.training.core.meaning import IN_STATE, Meaning, decode_meaning
 from decentralized.training.prediction.trained_model import TrainedModel, avoid_fused_attention
 
@@ -100,8 +100,7 @@ class Model(nn.Module):
         for key in IN_STATE:
             if prefix + key not in state_dict:
                 state_dict[prefix + key] = self.get_extra_state() if key == IN_STATE[-1] else getattr(self, key)
-        has_linear = any(isinstance(module, nn.Linear) for module in self.network.modules())
-        head = f"{prefix}network.{find_head(self.network)[0] if has_linear else ''}".removesuffix(".")
+        head = f"{prefix}network.{find_head(self.network)[0] if has_head(self.network) else ''}".removesuffix(".")
         if not any(key.startswith(f"{head}.") for key in state_dict):
             meaning = decode_meaning(self.mean, self.std, state_dict[prefix + IN_STATE[-1]]) or self.meaning
             reading = {**meaning.reading, "labels": self.reading.get("labels")}

@@ -7,7 +7,6 @@ from typing import Any
 
 from torch import nn
 
-from decentralized.networks import find_head
 from decentralized.networks.architectures.hugging_face import describe_network
 from decentralized.networks.frozen_parts import list_fixed_layers
 from decentralized.training.core.start_model import find_meaning_of_weights, find_start, warn_unmatched
@@ -111,8 +110,8 @@ def describe_blueprint(
     if "has_fixed_statistics" not in blueprint.get("adaptation", {}) and (layers := list_fixed_layers(model)):
         blueprint["fixed_statistics"] = layers
     linear = [name for name, module in model.named_modules() if isinstance(module, nn.Linear)]
-    if linear and find_head(model)[0] != linear[-1]:
-        blueprint["head"] = find_head(model)[0]
+    if linear and getattr(model, "head_name", None) not in (None, linear[-1]):
+        blueprint["head"] = model.head_name
     return blueprint
 
 
