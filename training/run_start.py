@@ -13,6 +13,7 @@ from decentralized.data.display import texts_of
 from decentralized.networks.frozen_parts import list_shared_tensors
 from decentralized.networks.own_forms import has_one_logit
 from decentralized.networks.own_outputs import find_selected_output
+from decentralized.training.core.data_split import find_direction
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.core.validation_set import say_unused_fraction
 from decentralized.training.measuring.run_length import count_true_epochs
@@ -24,6 +25,7 @@ from decentralized.training.setup.stage_plan import in_words
 from decentralized.training.storage.described_columns import say_columns, write_columns
 from decentralized.training.storage.listed_copies import list_data_notes, say_copy_groups, write_copies
 from decentralized.training.storage.stored_corrections import store_corrections
+from decentralized.utils.config.augmentation import may_mirror_own_images
 from decentralized.utils.config.conditions import asks_graph
 from decentralized.utils.config.origins import describe_presets, find_origins, trace_presets
 from decentralized.utils.process.progress import say_changes, say_once
@@ -106,9 +108,13 @@ def introduce_run(job: Job, rounds: int, run_dir: Path) -> None:
 
 
 def announce_mirroring(job: Job) -> None:
-    """Say that images are mirrored by default, which erases classes such as left and right."""
-    if job.config.augment == "auto" and "flip" in job.samples.augmentation:
-        say_once("training images are mirrored at random: if left and right matter, use --augment crop or none")
+    """Say whether a user's colour images are mirrored by default."""
+    if not may_mirror_own_images(vars(job.config)) or job.dataset.channels != 3:
+        return
+    if "flip" in job.samples.augmentation:
+        say_once("training images are mirrored at random, since no class shows a direction; --augment changes that")
+    else:
+        say_once("training images are not mirrored, since some class has a direction; --augment changes that")
 
 
 def suggest_augmentation(job: Job) -> None:
@@ -116,7 +122,9 @@ def suggest_augmentation(job: Job) -> None:
     config, dataset = job.config, job.dataset
     if config.augment != "auto" or job.samples.augmentation != "none" or config.trainable == "head":
         return
-    if dataset.pictures and dataset.channels == 3 and not is_published_data(config.dataset_name):
+    if may_mirror_own_images(vars(config)) or is_published_data(config.dataset_name):
+        return
+    if dataset.pictures and dataset.channels == 3 and not find_direction(dataset):
         say_once("colour images from arrays are not augmented: photographs gain from --augment flip")
 
 

@@ -70,7 +70,8 @@ class SampleFlags:
     augment: str = flag(
         "auto", help="data augmentation during training. Images take 'crop' (a random crop), 'flip' (a horizontal "
         "flip), 'crop_flip' or 'shift_flip' (a shift by up to two pixels, and a flip). Sequences take 'noise' or "
-        "'mask'. 'auto' means --photo_augment for colour photographs, and 'none' otherwise",
+        "'mask'. 'auto' means --photo_augment for colour photographs, and 'none' otherwise. It does not flip your own "
+        "images if a class has a direction",
         choices=("auto", "none", "crop", "flip", "crop_flip", "shift_flip", "noise", "mask"),
     )
     photo_augment: str | None = flag(

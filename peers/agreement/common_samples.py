@@ -16,6 +16,7 @@ from decentralized.data.columns.encoding import find_scaling
 from decentralized.data.columns.quantiles import count_on_grid
 from decentralized.data.columns.targets import rank_class
 from decentralized.data.core.arrays import Arrays
+from decentralized.data.core.direction import has_direction
 from decentralized.data.core.file_search import listed
 from decentralized.data.core.kinds import Images, Tokens
 from decentralized.data.corrections.matching import Corrections
@@ -31,6 +32,7 @@ from decentralized.peers.agreement.slips import check_truth_words, compare_media
 from decentralized.peers.exchange.pools import Disagreement, Pool
 from decentralized.peers.upgrade import restore_reading
 from decentralized.training.core.image_size import resize_arrays
+from decentralized.utils.config.augmentation import may_mirror_own_images
 from decentralized.utils.digest import digest_json
 from decentralized.utils.errors import show_text
 from decentralized.utils.stored.checked_json import Count, Positive
@@ -42,7 +44,8 @@ TASKS = {"classification": "classes", "regression": "regression targets", "multi
 @dataclass(frozen=True)
 class Outline:
     """Say what an owner's samples are like. ``names``: of its classes, findings or values, unless the team file lists
-    them; ``reading``: how its files became samples; ``new_names``: classes that only its corrections name."""
+    them; ``reading``: how its files became samples; ``new_names``: classes that only its corrections name;
+    ``has_direction``: mirroring would change one of its classes."""
 
     train: Positive
     val: Positive
@@ -53,6 +56,7 @@ class Outline:
     unit: str
     reading: str
     new_names: list[str] | None = None
+    has_direction: bool = False
 
 
 @dataclass(frozen=True)
@@ -140,7 +144,16 @@ def outline_samples(own: OwnSamples, has_names: bool, team_format: int) -> Outli
         unit=getattr(data.task, "unit", ""),
         reading=reading,
         new_names=list(own.new_names) if has_names else [],
+        has_direction=find_own_direction(own),
     )
+
+
+def find_own_direction(own: OwnSamples) -> bool:
+    """Return whether an owner's images must not be mirrored. Their mirror images may be another owner's class."""
+    if not may_mirror_own_images(vars(own.config)):
+        return False
+    data = own.arrays
+    return has_direction(data.inputs_n, data.task.strata(data.targets_n), has_all_classes=False)
 
 
 def agree_on_images(

@@ -126,7 +126,11 @@ def split_samples(config: Config, agreement: Agreement, shares: Sequence[Share],
 
     train_ids = torch.cat(list(own_ids.values()))
     corrections = agreement.corrections[0] if len(parts) == 1 else None  # a simulation takes none
-    return DataSplit(dataset, train_ids, val_ids, shards, None, {}, all_labels, measure_features, corrections)
+    has_direction = any(one.has_direction for one in agreement.outlines.values())
+    return DataSplit(
+        dataset, train_ids, val_ids, shards, None, {}, all_labels, measure_features, corrections,
+        has_direction=has_direction,
+    )  # fmt: skip
 
 
 def check_undirected(job: Job, why: str) -> None:

@@ -7,7 +7,6 @@ import json
 import re
 import subprocess
 import sys
-from types import SimpleNamespace
 
 import numpy as np
 import pytest
@@ -21,14 +20,12 @@ from decentralized.data.core.batches import Samples
 from decentralized.data.dataset_loader import load_dataset
 from decentralized.homogeneous.args import PaperConfig, WalkConfig
 from decentralized.training.grid import GridConfig
-from decentralized.training.run_start import announce_mirroring
 from decentralized.training.setup import execution as training_execution
 from decentralized.utils import registry
 from decentralized.utils.args import Config
 from decentralized.utils.config.fields import GROUPS
 from decentralized.utils.config.parser import parse
 from decentralized.utils.config.pruning_flags import PruningConfig
-from decentralized.utils.process.command import restore_settings
 from decentralized.utils.stored.run_files import read_labels, read_partition
 from decentralized.valuation.args import ValuationConfig
 from tests import ROOT, command
@@ -411,15 +408,6 @@ def test_final_rows_are_in_the_checkpoint(finished):
     assert rows_ND.shape == (4, sum(t.numel() for t in model.values()))
     mean = torch.cat([t.flatten() for t in model.values()]).sort().values
     assert torch.allclose(rows_ND.mean(0).sort().values, mean, atol=1e-7)
-
-
-@pytest.mark.parametrize(
-    "flag, used, is_said", [("auto", "flip", True), ("auto", "none", False), ("flip", "flip", False)]
-)
-def test_mirroring_is_announced_unless_it_was_asked_for(flag, used, is_said, capsys):
-    with restore_settings():
-        announce_mirroring(SimpleNamespace(config=Config(augment=flag), samples=SimpleNamespace(augmentation=used)))
-    assert ("mirrored" in capsys.readouterr().err) == is_said
 
 
 def test_one_worker_neither_gossips_nor_averages(tmp_path, capsys):

@@ -16,6 +16,7 @@ import torch
 from torch import Tensor
 
 from decentralized.data.checked.checked_reading import read_with_checks
+from decentralized.data.core.direction import has_direction
 from decentralized.data.core.file_search import listed
 from decentralized.data.core.given_form import Unscaled
 from decentralized.data.core.holdout import subset, validation_split
@@ -35,6 +36,7 @@ from decentralized.training.core.start_model import choose_read_options, find_st
 from decentralized.training.core.validation_set import advise_more_validation
 from decentralized.utils.args import Config, ShardFlags
 from decentralized.utils.config import defaults
+from decentralized.utils.config.augmentation import may_mirror_own_images
 from decentralized.utils.config.data_flags import ReaderFlags
 from decentralized.utils.config.fields import select_group
 from decentralized.utils.config.preset_conditions import ProvisionalName, models_language
@@ -66,6 +68,7 @@ class DataSplit:
     measure_features: Callable[[Tensor], tuple[Tensor, Tensor]] | None = None
     corrections: Corrections | None = None
     all_test_inputs: Tensor | None = None  # with those that the corrections leave out
+    has_direction: bool = False  # mirroring would change some class
 
 
 def load_data(config: Config, **more: Any) -> Dataset:
@@ -180,12 +183,13 @@ def split_data(config: Config) -> DataSplit:
     owners = None
     if config.partition_kind == "natural" and owner_n is not None:
         owners = [int(owner_n[s[0]]) for s in positions]
+    is_directed = may_mirror_own_images(vars(config)) and find_direction(dataset)
     original_targets_n = dataset.targets_n
     dataset, corruption = corrupt(
         dataset, shards, config.flip_labels, config.bad_data, derive_seed(config.seed, "corruption"),
         config.worker_flips, config.flip_kind,
     )
-    split = DataSplit(dataset, train_ids, val_ids, shards, owners, corruption)
+    split = DataSplit(dataset, train_ids, val_ids, shards, owners, corruption, has_direction=is_directed)
     if config.corrections:  # after all draws, so that parts and shards are those of the run that was reviewed
         corrections = match_corrections(read_corrections(config.corrections), dataset)
         split = correct_split(split, corrections)
@@ -199,6 +203,14 @@ def split_data(config: Config) -> DataSplit:
         dataset = replace_labels(split.dataset, config.new_labels, ids[is_trained], labels[is_trained])
         split = forget_restored_flips(dataclasses.replace(split, dataset=dataset), original_targets_n)
     return split
+
+
+def find_direction(dataset: Dataset) -> bool:
+    """Return whether some class of colour images has a direction. All seeds and stages of a run get one answer."""
+    if not dataset.pictures or dataset.channels != 3:
+        return False
+    strata_n = dataset.task.strata(dataset.targets_n)
+    return compute_once("direction", dataset.fingerprint, partial(has_direction, dataset.inputs_n, strata_n))
 
 
 def forget_restored_flips(split: DataSplit, original_targets_n: Tensor) -> DataSplit:
@@ -228,7 +240,7 @@ def correct_split(split: DataSplit, corrections: Corrections) -> DataSplit:
     train_ids = remove_left_out(split.train_ids, corrections)
     return DataSplit(
         dataset, train_ids, val_ids, shards, split.owners, corruption,
-        corrections=corrections, all_test_inputs=split.dataset.test_inputs_m,
+        corrections=corrections, all_test_inputs=split.dataset.test_inputs_m, has_direction=split.has_direction,
     )  # fmt: skip
 
 

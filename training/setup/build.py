@@ -246,7 +246,8 @@ def make_samples(config: Config, split: DataSplit, scaling: Sequence[Tensor] | N
         task = task.balanced(labels)
     sample_kind = find_kind(dataset.inputs_n.shape[1:], dataset.reading)
     kind, what = sample_kind.batches, sample_kind.name
-    augmentation = resolve_augmentation(vars(config), has_colour_images=dataset.pictures and dataset.channels == 3)
+    has_colour_images = dataset.pictures and dataset.channels == 3
+    augmentation = resolve_augmentation(vars(config), has_colour_images, split.has_direction)
     if augmentation not in kind.augmentations:
         raise UsageError(f"--augment {augmentation} does not fit {what}. Choose from: {', '.join(kind.augmentations)}.")
     mean_C, std_C = scaling or (dataset.mean_C, dataset.std_C)

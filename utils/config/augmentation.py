@@ -14,14 +14,21 @@ from decentralized.utils.registry import get_reader_name
 
 NATURAL_IMAGES = ("cifar10", "cifar100", "tinyimagenet", "imagefolder")
 FEWEST_EPOCHS_WITH_CROPS = 20
+UNMIRRORED = {"flip": "none", "crop_flip": "crop", "shift_flip": "crop"}
 
 
-def resolve_augmentation(settings: Mapping[str, Any], has_colour_images: bool) -> str:
-    """Return the augmentation of a run with these settings."""
+def resolve_augmentation(settings: Mapping[str, Any], has_colour_images: bool, has_direction: bool = False) -> str:
+    """Return the augmentation of a run with these settings. ``has_direction``: mirroring would change some class."""
     if settings["augment"] != "auto":
         return settings["augment"]
     if not has_colour_images or not may_augment_photos(settings):
         return "none"
+    augmentation = choose_photo_augmentation(settings)
+    return UNMIRRORED[augmentation] if has_direction else augmentation
+
+
+def choose_photo_augmentation(settings: Mapping[str, Any]) -> str:
+    """Return the augmentation of photographs."""
     if settings["model"] == "resnet_quick":  # without shifts, it memorizes half of CIFAR-10 in the steps of ten epochs
         return settings["photo_augment"] or "shift_flip"
     is_usually_short = settings["model"] in QUICK_NETWORKS or is_fine_tuning(settings)
@@ -32,3 +39,8 @@ def may_augment_photos(flags: Mapping[str, Any]) -> bool:
     """Return whether ``--augment auto`` would augment the colour images of a run."""
     is_auto = flags.get("augment", "auto") == "auto"
     return is_auto and flags.get("trainable") != "head" and get_reader_name(flags.get("dataset_name")) in NATURAL_IMAGES
+
+
+def may_mirror_own_images(flags: Mapping[str, Any]) -> bool:
+    """Return whether ``--augment auto`` would mirror a user's colour images, of whose classes nothing is known."""
+    return may_augment_photos(flags) and get_reader_name(flags.get("dataset_name")) == "imagefolder"
