@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
-from decentralized.utils.config.network_defaults import QUICK_NETWORKS, is_fine_tuning, is_hub_fine_tuning
+from decentralized.utils.config.network_defaults import QUICK_NETWORKS, is_fine_tuning, is_hub_fine_tuning, is_published
 from decentralized.utils.config.preset_loop import Computed, Situation
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.command import compute_once
@@ -147,9 +147,9 @@ def spare_weights(rate: float) -> Computed:
     return Computed(f"{rate:g}, except in a fine-tuning", choose_rate)
 
 
-def is_frozen_timm(now: Situation) -> bool:
-    """Return whether only some layers of a network of timm are trained."""
-    return now.model.startswith("timm:") and now.flags.get("trainable", "all") != "all"
+def is_frozen_published(now: Situation) -> bool:
+    """Return whether only some layers of a network of torchvision or timm are trained."""
+    return is_published(now.model) and now.flags.get("trainable", "all") != "all"
 
 
 def has_large_weights(now: Situation) -> bool:

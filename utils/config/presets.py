@@ -213,7 +213,7 @@ PRESETS = (
         "published length of texts", HUB & TEXT, {"context": Computed("as published", rule.find_context)},
     ),
     Preset(
-        "frozen network of timm", Condition("--model timm:NAME with frozen layers", rule.is_frozen_timm),
+        "frozen network", Condition("a network of torchvision or timm with frozen layers", rule.is_frozen_published),
         {"pretrained": True}, unless={"weights": SET},
     ),
     *(Preset(f"tuned for {name}", with_network(name), values) for name, values in OF_NETWORKS.items()),

@@ -26,7 +26,7 @@ NAMES = {
     "--recipe skewed":
         "digits_cnn_qg-base8_dirichlet0.8_qg_momentum0.7_worker_weightssamples_batch_size16_lr0.2_seed0",
     "--protocol ridge --model resnet18 --image_size 32":
-        "digits_resnet18_ridge-base8_dirichlet0.8_image_size32_trainablehead_epochs1_seed0",
+        "digits_resnet18_ridge-base8_dirichlet0.8_image_size32_pretrainedTrue_trainablehead_epochs1_seed0",
     "--milestones 10 20 --scheduler multistep --gamma 0.5":
         "digits_cnn_ring8_dirichlet0.8_schedulermultistep_gamma0.5_milestones10-20_seed0",
     "--lr 0.1 --batch_size 16 --epochs 3 --wd 0 --max_train 300"
