@@ -86,8 +86,8 @@ class SampleFlags:
         "image files range from 0 to 1",
     )
     drop_samples: str | None = flag(
-        None, help="file with the ids or sources of training samples whose loss gets the weight 0. The batches and "
-        "everything else stay the same", metavar="FILE", marks="file",
+        None, help="file with the ids or sources of training samples to leave out. The number of training steps "
+        "stays the same", metavar="FILE", marks="file",
     )
     keep_samples: str | None = flag(
         None, help="file with the ids or sources of the only samples to train on, such as kept_samples.txt or some "

@@ -13,6 +13,7 @@ from typing import Any
 import numpy as np
 
 from decentralized.pruning.stage2.folders import read_pruning
+from decentralized.training.core.data_split import read_dropped_ids
 from decentralized.training.core.new_labels import read_new_labels
 from decentralized.training.labels.returned.row_verdicts import judge_rows
 from decentralized.training.labels.sample_record import RowChange, SampleRecord
@@ -76,11 +77,11 @@ def recall_changes(stage2: Path) -> Changes:
 def list_left_out(run: FinishedRun) -> Changes:
     """Return the samples that the user's lists have kept out of stage 1."""
     job = run.job
-    dropped = job.train_ids[job.sample_weights_n[job.train_ids] == 0]
-    removers = dict.fromkeys(dropped.tolist(), "your list of dropped samples")
+    dropped = set(read_dropped_ids(job.config, job.dataset)) - set(job.val_ids.tolist())
+    removers = dict.fromkeys(sorted(dropped), "your list of dropped samples")
     if job.config.keep_samples:
         unused = set(range(len(job.dataset.targets_n))) - {*job.train_ids.tolist(), *job.val_ids.tolist()}
-        removers |= dict.fromkeys(sorted(unused), "your list of kept samples")
+        removers |= dict.fromkeys(sorted(unused - dropped), "your list of kept samples")
     return {i: RowChange(LEFT_OUT, remover) for i, remover in removers.items()}
 
 

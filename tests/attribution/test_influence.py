@@ -316,11 +316,25 @@ def test_delete_is_its_formula():
     assert scores_n[i].item() == pytest.approx(expected / 3 / len(job.shards[1]), rel=1e-8)
 
 
-def test_dropping_samples_by_flag_is_the_masked_run(tmp_path):
+def test_dropping_a_whole_worker_by_flag_is_the_masked_run(tmp_path):
     job = digits_job(model="mlp", engine="vmap")
-    ids = job.train_ids[:5]
-    (tmp_path / "drop.txt").write_text("# five samples\n" + " ".join(map(str, ids.tolist())))
+    ids = job.shards[1]
+    (tmp_path / "drop.txt").write_text("# a worker\n" + " ".join(map(str, ids.tolist())))
     dropped = digits_job(model="mlp", engine="vmap", drop_samples=str(tmp_path / "drop.txt"))
     weights_n = job.sample_weights_n.clone()
     weights_n[ids] = 0
     assert final_objective(dropped, dropped.sample_weights_n) == final_objective(job, weights_n)
+
+
+@pytest.mark.parametrize(("worker_weights", "first_worker"), [("equal", 0), ("samples", 1)])
+def test_dropping_samples_is_keeping_the_others(worker_weights, first_worker, tmp_path):
+    flags = {"model": "mlp", "engine": "vmap", "worker_weights": worker_weights}
+    whole = digits_job(**flags)
+    kept = torch.cat([shard[::5] for shard in whole.shards[first_worker:]]).tolist()
+    models = []
+    for flag, ids in {"keep_samples": kept, "drop_samples": set(whole.train_ids.tolist()) - set(kept)}.items():
+        (tmp_path / flag).write_text(" ".join(map(str, ids)))
+        job = digits_job(**flags, **{flag: str(tmp_path / flag)})
+        assert job.train_ids.tolist() == sorted(kept)
+        models.append(recorded(job).final())
+    assert torch.equal(*models)

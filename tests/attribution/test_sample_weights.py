@@ -60,7 +60,7 @@ def test_a_sample_without_weight_has_no_score(method, tmp_path):
     (tmp_path / "ids.txt").write_text("\n".join(map(str, dropped.tolist())))
     job = digits_job(**SKEWED, drop_samples=str(tmp_path / "ids.txt"))
     scores = score_samples(method, recorded(job))
-    assert scores.nonzero()[:, 0].tolist() == job.train_ids[5:].tolist()
+    assert scores.nonzero()[:, 0].tolist() == job.train_ids.tolist() and not scores[dropped].any()
 
 
 def test_the_table_of_workers_sums_to_their_scores():

@@ -123,7 +123,7 @@ def test_wrong_labels_go_first_and_test_labels_have_no_say(tmp_path):
 @pytest.mark.filterwarnings("ignore:scores of 'if' may be unreliable")
 @pytest.mark.filterwarnings("ignore:--drop_samples. 161 of 200 ids are not training samples")
 @pytest.mark.slow
-def test_a_worker_chooses_by_its_own_scores_and_samples_without_weight_go_first(tmp_path):
+def test_a_worker_chooses_by_its_own_scores_among_the_samples_that_are_not_dropped(tmp_path):
     (tmp_path / "ids.txt").write_text(" ".join(map(str, range(200))))
     words = arguments(tmp_path, "--drop_samples", tmp_path / "ids.txt")
     stage1 = open_stage1(parse(PruningConfig, words, "", varied=True))
@@ -133,7 +133,7 @@ def test_a_worker_chooses_by_its_own_scores_and_samples_without_weight_go_first(
     ranks, other_ranks = rank_samples(stage1, scores), rank_samples(stage1, changed)
     assert not torch.equal(ranks[first], other_ranks[first])
     assert all(torch.equal(ranks[shard], other_ranks[shard]) for shard in others)
-    assert ranks[first[first < 200]].max() < ranks[first[first >= 200]].min()
+    assert first.min() >= 200
 
 
 @pytest.mark.slow

@@ -323,7 +323,7 @@ def test_dropped_samples_change_the_result_and_nothing_else(tmp_path, finished):
     ids = tmp_path / "ids.txt"
     ids.write_text("# the first worker's first five\n" + " ".join(map(str, shards[0][:5].tolist())) + "\n")
     run_dir = train(tmp_path, "--drop_samples", ids)
-    for mine, theirs in zip(read_partition(run_dir), shards, strict=True):
+    for mine, theirs in zip(read_partition(run_dir), [shards[0][5:], *shards[1:]], strict=True):
         assert np.array_equal(mine, theirs)
     assert metrics(run_dir)[0] == metrics(finished)[0]
     assert metrics(run_dir)[-1] != metrics(finished)[-1]

@@ -256,16 +256,29 @@ def check_inputs_differ(dataset: Dataset, train_ids: Tensor) -> None:
 
 def prune_shards(config: Config, split: DataSplit, kept_ids: Tensor | None) -> list[Tensor]:
     """Return the shards without the samples that are not among ``kept_ids`` (default: what ``--keep_samples`` names, or
-    all)."""
+    all), and without ``--drop_samples``."""
     if kept_ids is None and config.keep_samples:
         kept_ids = resolve_samples(config, "keep_samples", split.dataset, split.train_ids)
     shards = split.shards if kept_ids is None else [s[torch.isin(s, kept_ids)] for s in split.shards]
     empty = [k for k, s in enumerate(shards) if len(s) == 0]
-    may_idle = kept_ids is not None and config.may_have_idle_workers and config.worker_weights == "samples"
-    if empty and not (may_idle and len(empty) < len(shards)):
+    may_idle = config.may_have_idle_workers and config.worker_weights == "samples"
+    if empty and not (may_idle and kept_ids is not None and len(empty) < len(shards)):
         kept = "keep samples of every worker with --keep_samples" if kept_ids is not None else "change --sizes"
         raise UsageError(f"worker {empty[0]} has no samples: use fewer workers or {kept}.")
-    return shards
+    if not config.drop_samples:
+        return shards
+    dropped_ids = resolve_samples(config, "drop_samples", split.dataset, split.train_ids)
+    rests = [shard[~torch.isin(shard, dropped_ids)] for shard in shards]
+    if not any(map(len, rests)):
+        raise UsageError(f"--drop_samples {config.drop_samples} names all training samples: remove some ids.")
+    # A worker that has lost all samples but must make steps keeps them, with the weight 0 (Job.sample_weights_n).
+    return [rest if len(rest) or may_idle else shard for rest, shard in zip(rests, shards, strict=True)]
+
+
+def read_dropped_ids(config: Config, dataset: Dataset) -> list[int]:
+    """Return the ids that ``--drop_samples`` names, without those of test samples."""
+    ids = match_list("--drop_samples", config.drop_samples, dataset) if config.drop_samples else []
+    return [i for i in ids if i < len(dataset.targets_n)]
 
 
 def resolve_samples(config: Config, flag: str, dataset: Dataset, train_ids: Tensor) -> Tensor:

@@ -21,13 +21,12 @@ from decentralized.communication.virtual_time import VirtualTime
 from decentralized.data.core.batches import Batches, Samples
 from decentralized.data.corrections.matching import Corrections
 from decentralized.data.dataset_loader import Dataset
-from decentralized.training.core.data_split import resolve_samples
+from decentralized.training.core.data_split import read_dropped_ids
 from decentralized.training.core.frozen_features import FrozenNetwork
 from decentralized.training.core.run_identity import Identity
 from decentralized.utils.args import Config
 from decentralized.utils.config.conditions import WITHOUT_SERVER
 from decentralized.utils.config.origins import is_preset
-from decentralized.utils.errors import UsageError
 from decentralized.utils.random import derive_seed
 from decentralized.utils.scheduler import learning_rate
 from decentralized.workers.engines.engine import Engine
@@ -224,14 +223,7 @@ class Job:
         weights_n = torch.ones(len(self.dataset.targets_n))
         for shard, weight in zip(self.shards, self.worker_weights_N, strict=False):
             weights_n[shard] = weight
-        if self.config.drop_samples:
-            ids = resolve_samples(self.config, "drop_samples", self.dataset, self.train_ids)
-            weights_n[ids] = 0.0
-            if not bool(weights_n[self.train_ids].any()):
-                raise UsageError(
-                    f"--drop_samples {self.config.drop_samples} gives weight 0 to all training samples: remove some "
-                    "ids."
-                )
+        weights_n[read_dropped_ids(self.config, self.dataset)] = 0.0
         return weights_n
 
     def take_samples(self, inputs_k: Tensor, targets_k: Tensor) -> Samples:
