@@ -11,6 +11,7 @@ from decentralized.training.setup.build import build
 from decentralized.utils.args import Config
 from decentralized.utils.config.parser import parse
 from decentralized.utils.errors import UsageError
+from decentralized.utils.process.command import restore_settings
 
 FORWARD = (np.eye(4) + np.roll(np.eye(4), 1, 0)) / 2  # worker k sends to k + 1
 EDGES = "".join(f"{k},{(k + 1) % 4},0.5\n{k},{k},0.5\n" for k in range(4))
@@ -62,3 +63,15 @@ def test_alpha_sets_the_preference_only_where_it_is_given():
         return [shard.tolist() for shard in split_data(parse(Config, ["--nonIID", *words], "")).shards]
 
     assert split() == split("--alpha", "0.5") != split("--alpha", "0.8")
+
+
+@pytest.mark.parametrize(("is_weighted", "protocol"), [(True, "gossip"), (True, "pushsum"), (False, "gossip")])
+def test_a_star_is_not_directed_but_its_centre_may_count_more(is_weighted, protocol, tmp_path, capsys):
+    star = nx.to_numpy_array(nx.star_graph(3)) + np.eye(4)
+    np.savetxt(tmp_path / "star.txt", star / star.sum(1, keepdims=True) if is_weighted else star)
+    graph = {"mode": "file", "topology_file": str(tmp_path / "star.txt"), "num_workers": 4}
+    with restore_settings():
+        build(Config(model="mlp", max_train=100, protocol=protocol, **graph))
+    said = capsys.readouterr().err
+    assert "directed:" not in said
+    assert ("worker 0 a share of 40 % in the model, instead of 25 %" in said) == (is_weighted and protocol == "gossip")

@@ -46,12 +46,14 @@ from decentralized.training.setup.execution import (
     warn_of_emulated_amp,
 )
 from decentralized.training.setup.mixed_precision import avoid_missing_kernels, warn_of_slow_amp
+from decentralized.training.setup.own_starts import separate_starts
 from decentralized.training.setup.privacy import by_chance, make_private, privacy_of
 from decentralized.training.setup.stage_plan import record_of, stages_of
 from decentralized.training.setup.start_weights import keep_outputs, lengthen_texts, load_weights, start_new_head
 from decentralized.utils.args import Config
 from decentralized.utils.config.algorithm_flags import ShapeFlags
 from decentralized.utils.config.augmentation import resolve_augmentation
+from decentralized.utils.config.conditions import EXCHANGED
 from decentralized.utils.config.fields import select_group
 from decentralized.utils.config.network_defaults import is_fine_tuning, is_hub_fine_tuning
 from decentralized.utils.config.network_flags import SizeFlags
@@ -59,8 +61,9 @@ from decentralized.utils.config.presets import OF_NETWORKS
 from decentralized.utils.digest import digest_tensors
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.machine import cores
+from decentralized.utils.process.progress import say_once
 from decentralized.utils.random import derive_seed
-from decentralized.utils.registry import NETWORKS, find_built_in
+from decentralized.utils.registry import NETWORKS, find_built_in, is_of_user
 from decentralized.utils.stored.formats import FORMAT
 from decentralized.utils.stored.provenance import provenance
 from decentralized.utils.user_code import is_own
@@ -138,6 +141,8 @@ def build_on_split(
     if config.trainable == "head":  # the rest of a network may be frozen by its own code
         find_head(models[0])[1].requires_grad_(True)
     check_network(config.model, models[0], inputs_4[:2], task.output_shape(samples.shape), task.one_class)
+    if config.trainable != "all":
+        find_head(models[0])  # which refuses another kind of head
     if form is not None:
         check_missing_values(config.model, models[0], (samples, test_samples))
     samples, test_samples = apply_loss(config, models[0], samples, test_samples)
@@ -162,6 +167,8 @@ def build_on_split(
         test_samples = test_features
         models = [make_last_layer(model, frozen) for model in models]
         inputs_4 = samples.plain(used_ids[:4])[0].to(next(models[0].parameters()).dtype)
+    if len(models) > 1 and not config.start_weights:
+        models = separate_starts(config, models, [start_of(config.seed, k) for k in range(len(models))])
     if config.stages == 1 and len(models) == 1:
         share_frozen_parts(models[0])
         if shared := frozen.body.state_dict() if frozen else list_shared_tensors(models[0]):
@@ -272,7 +279,7 @@ def restore_left_out_tests(test_samples: Samples, split: DataSplit) -> Samples:
 def make_topology(config: Config, dataset: Dataset, owners: list[int] | None) -> Topology:
     """Return the communication graph."""
     positions = None if owners is None or dataset.owners is None else dataset.owners.positions_GX
-    return build_topology(
+    topology = build_topology(
         config.mode,
         config.num_workers,
         derive_seed(config.seed, "topology") % 2**32,
@@ -281,6 +288,13 @@ def make_topology(config: Config, dataset: Dataset, owners: list[int] | None) ->
         **select_group(config, ShapeFlags),
         positions_NX=None if positions is None else positions[owners].numpy(),
     )
+    if EXCHANGED.counts(config) and not config.quiet and topology.is_connected and not topology.is_doubly_stochastic:
+        shares_N = topology.compute_shares()
+        say_once(
+            f"this graph's weights give worker {shares_N.argmax()} a share of {100 * shares_N.max():.3g} % in the "
+            f"model, instead of {100 / len(shares_N):.3g} %: in a graph without weights, all count alike"
+        )
+    return topology
 
 
 def make_networks(
@@ -301,8 +315,9 @@ def make_networks(
     if config.weights:
         fresh = [load_weights(config, model, start_of(config.seed, k)) for k, model in enumerate(models)]
     if config.trainable == "lora":
-        if config.model in NETWORKS and not (config.pretrained or config.weights or find_start(config)):
-            warnings.warn("--trainable lora keeps random weights: add --pretrained or --weights", stacklevel=2)
+        is_built_in = config.model in NETWORKS and not is_of_user(NETWORKS, config.model)
+        if is_built_in and not (config.pretrained or config.weights or find_start(config)):
+            warnings.warn("--trainable lora keeps random weights: add --weights, or use --model hf:NAME", stacklevel=2)
         for k, model in enumerate(models):
             add_lora(model, config.lora_rank, start_of(config.seed, k))
     if fresh[0]:
@@ -405,7 +420,7 @@ def check_batch_norm(config: Config, model: nn.Module, shape: tuple[int, ...], b
         return
     if config.batch_size == 1:
         advice = "use a larger --batch_size"
-    elif config.keep_samples:
+    elif config.keep_samples or config.drop_samples:
         advice = "keep two samples of each worker"
     else:
         advice = "use a larger --min_shard or fewer workers"
