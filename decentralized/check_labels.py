@@ -39,6 +39,7 @@ from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.progress import say
 from decentralized.utils.process.shell_words import quote_word
+from decentralized.utils.stored.cleaned_files import find_latest
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.sentences import DRAWING
 from decentralized.utils.stored.stage_folders import seeds_or_stage
@@ -78,7 +79,8 @@ def check_stage(stage: Path, asked: argparse.Namespace) -> None:
         if asked.plots:
             publish_report(folder, stage)
     if check.judgement.is_wrong_m.any():
-        print("to correct them: review them in the report or edit label_check.csv, then train with --corrections FILE")
+        table = find_latest(RunFolder(folder).label_table_path).name
+        print(f"to correct them: review them in the report or edit {table}, then train with --corrections FILE")
     if count_suspects(check):
         again = {"stage1_dir": folder if RunFolder(stage).is_stage1 else stage, **given}
         again |= {name: value for name, value in vars(config).items() if is_own(value)}

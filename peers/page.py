@@ -15,6 +15,7 @@ from decentralized.peers.pruning.stored_prunings import list_pruning_headlines, 
 from decentralized.peers.upgrade import find_slips
 from decentralized.utils.errors import UsageError, show_text
 from decentralized.utils.stored.checked_json import Count, Estimate, Number, Record, read_json
+from decentralized.utils.stored.cleaned_files import find_latest
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.pruning_sentences import PICKED
 from decentralized.utils.stored.run_files import read_metrics
@@ -177,7 +178,7 @@ def describe_result(run: RunFolder) -> tuple[list[str], list[str]]:
     lines += [*auroc_lines, *describe_model(run, own, team)]
     lines += team.old_model or []
     if check := read_label_check(run):
-        lines.append(f"{check['lines'][0]}; {run.label_table_path}")
+        lines.append(f"{check['lines'][0]}; {find_latest(run.label_table_path)}")
         if check["has_wrong_labels"]:
             lines.append(NEXT_STEP if team.epsilon is None else PRIVATE_NEXT_STEP)
     return [*lines, describe_traffic(own, team), *(WARNING + slip for slip in list_slips(run))], team.absences

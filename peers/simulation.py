@@ -40,7 +40,7 @@ from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.visualization.spreadsheet import write_table
 from decentralized.workers.worker_vision import Fleet
 
-SCORES = "scores.csv"
+SCORES = RunFolder.score_table_path.name
 
 
 @dataclass(frozen=True)

@@ -13,6 +13,7 @@ from typing import Any
 from matplotlib.figure import Figure
 
 from decentralized.utils.process.shell_words import quote_word
+from decentralized.utils.stored.cleaned_files import find_latest
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_files import read_json, write_json
 from decentralized.visualization import experiment_table
@@ -91,5 +92,6 @@ def make_report(folder: Path) -> Report:
             commands.insert(0, (experiment["command"], "repeats this experiment"))
         title = f"Earlier: {path.stem}" if sections else "Overview"
         sections.append(Section(title, [*parts, *details, Commands(commands)], is_leading=True))
-    summary = [Text(f"{RunFolder(folder).locate_score_table().name} has the scores and the kept samples of every run.")]
+    scores = find_latest(RunFolder(folder).score_table_path)
+    summary = [Text(f"{scores.name} has the scores and the kept samples of every run.")]
     return Report(folder.resolve().name, summary, sections, {path.stem: read_json(path) for path in paths})

@@ -75,7 +75,7 @@ def main(argv: Sequence[str] | None = None) -> None:
     parser.add_argument(
         "--seeds",
         action="store_true",
-        help="treat the runs as seeds of one configuration, and draw only their mean and standard deviation",
+        help="draw only the mean and standard deviation of the runs that differ in nothing but their seed",
     )
     parser.add_argument(
         "--out",

@@ -14,6 +14,7 @@ from decentralized.data.checked.user_table import UserTable, read_user_table
 from decentralized.data.columns.column_file import read_column_file
 from decentralized.data.core.arrays import Arrays, ReadOptions
 from decentralized.data.core.file_search import say_skipped
+from decentralized.data.corrections.cleaned_tests import restore_test_labels
 from decentralized.data.corrections.label_cells import NameIndex
 from decentralized.utils.args import Config
 from decentralized.utils.config.data_flags import ReaderFlags
@@ -119,6 +120,14 @@ def _list_missing_words(options: ReadOptions) -> tuple[str, ...]:
     choices = read_column_file(options.columns).values() if options.columns else ()
     stated = tuple(word for choice in choices if choice.kind == "classes" for word in choice.absent or ())
     return tuple(options.missing_values) or stated
+
+
+def restore_given_tests(config: Config, data: A) -> A:
+    """Return the data without a model's suggestions among the test labels, if they were read from a cleaned.csv."""
+    if not (config.label_column or "").strip().lower().startswith("corrected_") or not data.task.one_class:
+        return data
+    table = read_user_table(config.dataset_name, config.dataset_path, choose_table_options(config))
+    return restore_test_labels(data, table.cells, table.label) if table and table.label else data
 
 
 def choose_table_options(config: Config) -> ReadOptions:

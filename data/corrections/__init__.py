@@ -2,6 +2,7 @@
 
     correction_file.py    the rows of the file, as text
     cleaned_list.py       the cleaned.csv of files or arrays as such a file
+    cleaned_tests.py      the test labels of a cleaned.csv that is read as data
     label_cells.py        names and labels, as spreadsheets save them
     matching.py           which sample each row names, and what becomes of it
     caveats.py            warnings where the corrections change what the test means

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Collection
 from pathlib import Path
 
 from decentralized.data.core.arrays import Arrays
@@ -19,8 +18,8 @@ OTHER_CAUSES = (
 )
 
 
-def list_caveats(file: CorrectionFile, data: Arrays, num_moved: int, test_lines: Collection[int]) -> list[str]:
-    """List the warnings. ``num_moved``: samples that have changed sides. ``test_lines``: that relabel a test sample."""
+def list_caveats(file: CorrectionFile, data: Arrays, num_moved: int) -> list[str]:
+    """List the warnings. ``num_moved``: samples that have changed sides."""
     caveats = []
     advice = advise_checked_labels(file, data)
     if num_moved:
@@ -30,11 +29,6 @@ def list_caveats(file: CorrectionFile, data: Arrays, num_moved: int, test_lines:
         )
     elif advice and any(row.is_checked for row in file.rows) and data.val_n is None:  # a cleaned.csv has no parts
         caveats.append(f"samples that guided the corrections may now be in the test set. {advice}")
-    if file.is_of_check and (count := sum(row.line in test_lines and not row.is_checked for row in file.rows)):
-        caveats.append(
-            f"a model has suggested {count_noun(count, 'test label')}, so the test accuracy is too good unless you "
-            "have reviewed them"
-        )
     if count := sum(row.is_removed and not row.is_left_out and row.suggested in ("", row.label) for row in file.rows):
         caveats.append(
             f"{count_noun(count, 'sample')} that a pruning had removed will train with the old label: to leave one "

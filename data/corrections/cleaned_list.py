@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
+from decentralized.data.annotations.label_copies import CALLED_WRONG
 from decentralized.data.tables.notation import spell_category
 from decentralized.data.tables.table_files import Table, plain_name
 from decentralized.utils.errors import UsageError, name_flag
@@ -11,6 +12,8 @@ from decentralized.utils.process.shell_words import quote_word
 
 CORRECTED, PROBABILITY = "corrected_label", "corrected_probability"
 LISTING = {"source", "path", "label"}  # the columns before these
+YES = ("yes", "y", "x", "1", "true")
+SUGGESTS = "; the check suggests "  # in the label_reason of a test sample, before that label
 BY_USER = "left out"  # the removal_reason of samples that no pruning has removed
 
 
@@ -46,6 +49,16 @@ def refuse_cleaned_table(table: Table) -> None:
             f"{table.file} is your whole table: train on it with {name_flag('dataset_path')} {quote_word(table.file)} "
             f"{name_flag('label_column')} {quote_word(label)}"
         )
+
+
+def read_suggestion(cells: Mapping[str, str], corrected: str) -> str:
+    """Return the label that a model has put into the column ``corrected`` of a row; empty if it has put none."""
+    if spell_category(cells.get("is_checked", "")) in YES:
+        return ""
+    if spell_category(cells.get(CALLED_WRONG, "")) not in YES:
+        return ""
+    _, has_label, label = cells.get("label_reason", "").rpartition(SUGGESTS)
+    return label if has_label else cells[corrected]
 
 
 def translate_cells(cells: Mapping[str, str]) -> dict[str, str]:

@@ -18,6 +18,7 @@ from decentralized.data.core.arrays import Arrays
 from decentralized.data.corrections.matching import Corrections
 from decentralized.data.tasks.regression import Regression
 from decentralized.utils.errors import UsageError
+from decentralized.utils.wording import count_noun
 
 A = TypeVar("A", bound=Arrays)
 
@@ -90,7 +91,11 @@ def describe_corrections(corrections: Corrections) -> str:
     n = corrections.first_test
     is_changed_s = corrections.is_changed_s
     is_left_out_s = corrections.is_left_out_s
-    return (
+    counts = (
         f"corrections: {is_changed_s.sum():,} relabelled and {is_left_out_s.sum():,} left out "
         f"(in the test set: {is_changed_s[n:].sum():,} and {is_left_out_s[n:].sum():,})"
     )
+    if not corrections.skipped_tests:
+        return counts
+    skipped = count_noun(corrections.skipped_tests, "test label")
+    return f"{counts}; a model's suggestions for {skipped} are skipped, because only a person may correct those"

@@ -9,13 +9,15 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from decentralized.data.corrections import cleaned_list
+from decentralized.data.corrections.cleaned_list import YES
 from decentralized.data.tables.notation import spell_category
 from decentralized.data.tables.table_files import plain_name, read_table, shortened
 from decentralized.utils.errors import UsageError, name_flag
 
-COLUMNS = ("part", "sample", "source", "original", "label", "suggested", "leave_out")  # others are not read
+BY_MODEL = "model_suggested"  # the check's copy of its suggestions, which shows the ones that a person has edited
+COLUMNS = ("part", "sample", "source", "original", "label", "suggested", "leave_out", BY_MODEL)  # others are not read
+OF_CHECK = {"part", "sample", "source", "owner", "probability"}  # without that copy, these tell a label_check.csv
 MARKS = ("is_checked", "is_removed")  # of a cleaned.csv
-YES = ("yes", "y", "x", "1", "true")
 NO = ("", "no", "n", "0", "false")
 
 
@@ -26,8 +28,9 @@ class BadRow(Exception):
 @dataclass(frozen=True)
 class CorrectionRow:
     """A row as text. ``original``: the label in the data. ``label``: the one that was reviewed, which is another only
-    after an earlier correction. ``is_checked``: in a cleaned.csv, a person has given the label ``suggested``.
-    ``is_removed``: there, the last model lacks the sample."""
+    after an earlier correction. ``model_suggested``: what a check has written under ``suggested``. ``is_checked``: in
+    a cleaned.csv, a person has given the label ``suggested``. ``is_removed``: there, the last model lacks the sample.
+    """
 
     line: int
     part: str
@@ -37,6 +40,7 @@ class CorrectionRow:
     label: str = ""
     suggested: str = ""
     leave_out: str = ""
+    model_suggested: str = ""
     is_checked: bool = False
     is_removed: bool = False
 
@@ -52,7 +56,7 @@ class CorrectionRow:
 @dataclass(frozen=True)
 class CorrectionFile:
     """The rows of a file. ``separator``: of its columns; '' in a file that has types of its own. ``is_of_check``:
-    a label check has written it, with a row for every sample. ``is_cleaned``: it is a cleaned.csv."""
+    a label check has written it. ``is_cleaned``: it is a cleaned.csv."""
 
     path: str
     rows: list[CorrectionRow]
@@ -78,13 +82,17 @@ def read_corrections(path: str) -> CorrectionFile:
     if "source" not in names and not {"part", "sample"} <= set(names):
         raise UsageError(f"--corrections {path} names no samples: add a column source, or the columns part and sample.")
 
+    is_of_check = is_cleaned or BY_MODEL in names or OF_CHECK <= set(names)
     rows = []
     for line, texts in zip(table.line_R.tolist(), table.cells.to_numpy().tolist(), strict=True):
         cells = dict(zip(names, texts, strict=True))
         cells.setdefault("original", cells["label"])
         if is_cleaned:
             cells = cleaned_list.translate_cells(cells)
+            cells[BY_MODEL] = cleaned_list.read_suggestion(cells, cleaned_list.CORRECTED)
+        elif is_of_check:
+            cells.setdefault(BY_MODEL, cells["suggested"])
         is_checked, is_removed = (is_cleaned and spell_category(cells.get(name, "")) in YES for name in MARKS)
         words = {name: cells.get(name, "") for name in COLUMNS}
         rows.append(CorrectionRow(line, **words, is_checked=is_checked, is_removed=is_removed))
-    return CorrectionFile(path, rows, table.separator, is_cleaned or "probability" in names, is_cleaned)
+    return CorrectionFile(path, rows, table.separator, is_of_check, is_cleaned)

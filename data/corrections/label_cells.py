@@ -162,7 +162,7 @@ class ValueReader:
     """Read one or more values, separated by semicolons. An empty suggestion keeps the values."""
 
     def __init__(self, file: CorrectionFile) -> None:
-        cells = {cell for row in file.rows for cell in (row.original, row.label, row.suggested)}
+        cells = {cell for row in file.rows for cell in (row.original, row.label, row.suggested, row.model_suggested)}
         texts = sorted({"", *(part for cell in cells for part in split_cell(cell))})
         amounts = parse_amounts(pd.Series(texts, dtype=object), file.separator)
         self.numbers = {mark: dict(zip(texts, amounts.read(mark).tolist(), strict=True)) for mark in ".,"}

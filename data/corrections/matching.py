@@ -29,13 +29,15 @@ ROW_PREFIXES = ("row ", "test row ")  # of the sources of arrays and DataFrames;
 @dataclass(frozen=True)
 class Corrections:
     """What becomes of each sample of a data set. Labels are classes [s], or multi-label or regression targets [s, C].
-    ``first_test``: n, the place of the first test sample."""
+    ``first_test``: n, the place of the first test sample. ``skipped_tests``: the test labels that stay as they are
+    although a model suggests others."""
 
     sources: tuple[str, ...]
     first_test: int
     old_labels_s: np.ndarray
     new_labels_s: np.ndarray
     is_left_out_s: np.ndarray
+    skipped_tests: int = 0
 
     @property
     def is_changed_s(self) -> np.ndarray:
@@ -44,11 +46,6 @@ class Corrections:
         new_sC = self.new_labels_s.reshape(len(self.sources), -1)
         is_same_sC = (old_sC == new_sC) | (np.isnan(old_sC) & np.isnan(new_sC))
         return ~is_same_sC.all(1) & ~self.is_left_out_s
-
-    @property
-    def changed_tests(self) -> np.ndarray:
-        """Return the numbers of the test samples that get another label."""
-        return np.flatnonzero(self.is_changed_s[self.first_test :])
 
     @property
     def left_out_tests(self) -> np.ndarray:
@@ -80,6 +77,7 @@ def match_corrections(file: CorrectionFile, data: Arrays) -> Corrections:
     first_lines: dict[int, int] = {}
     faults = []
     num_moved = 0
+    skipped_tests = 0
     left_by_sheet = NameIndex(data.checks.left_out if data.checks else ())
     for row in file.rows:
         if left_by_sheet.find(row.source):
@@ -91,6 +89,9 @@ def match_corrections(file: CorrectionFile, data: Arrays) -> Corrections:
             places = select_by_label(row, places, old_labels_s, reader)
             place = places[0]
             num_moved += samples.has_moved(row, places)
+            if place >= samples.first_test and file.is_of_check and is_by_model(row, old_labels_s[place], reader):
+                row = replace(row, suggested=row.label)  # which may be an earlier correction by a person
+                skipped_tests += 1
             label = old_labels_s[place] if row.is_left_out else reader.read_new_label(row, old_labels_s[place])
             if not row.is_left_out and np.array_equal(label, old_labels_s[place], equal_nan=True):
                 continue
@@ -108,11 +109,22 @@ def match_corrections(file: CorrectionFile, data: Arrays) -> Corrections:
         count = f" ({len(faults):,} of {len(file.rows):,} rows are refused)" if len(faults) > 1 else ""
         advice = f" {advice}." if (advice := advise_checked_labels(file, data)) else ""
         raise UsageError(f"{name_flag('corrections')} {file.path}, {faults[0]}{count}.{advice}")
-    corrections = Corrections(samples.sources.names, samples.first_test, old_labels_s, new_labels_s, is_left_out_s)
-    changed_tests = {first_lines[samples.first_test + k] for k in corrections.changed_tests}
-    for caveat in list_caveats(file, data, num_moved, changed_tests):
+    for caveat in list_caveats(file, data, num_moved):
         warnings.warn(f"--corrections {file.path}: {caveat}", stacklevel=2)
-    return corrections
+    sources = samples.sources.names
+    return Corrections(sources, samples.first_test, old_labels_s, new_labels_s, is_left_out_s, skipped_tests)
+
+
+def is_by_model(row: CorrectionRow, label: np.ndarray, reader: LabelReader) -> bool:
+    """Return whether a row changes its label to what a model has suggested. A test on that would flatter the model."""
+    if row.is_left_out or row.suggested == row.label:
+        return False
+    try:
+        cells = row.suggested, row.model_suggested, row.label
+        new, by_model, reviewed = (reader.read_new_label(replace(row, suggested=cell), label) for cell in cells)
+    except BadRow:  # a person has written there
+        return row.suggested == row.model_suggested
+    return np.array_equal(new, by_model, equal_nan=True) and not np.array_equal(new, reviewed, equal_nan=True)
 
 
 def is_checked_since(

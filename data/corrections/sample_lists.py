@@ -25,6 +25,7 @@ from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_files import read_json, read_sources
 
 STAMP = re.compile(r"^#.*; data (\w{12}-\w{12})\s*$", re.MULTILINE)
+COUNT = re.compile(r"# (?:new labels of (\d+) samples|(\d+) samples that .* keeps)")  # in the first line
 KEYS = ("source", "path", "file", "filename", "sample", "id", "0")  # the best column first; pandas calls an unnamed 0
 OWN_COLUMN = re.compile(r"column 1|0|id|worker|label|rank|(unnamed|score|kept).*")  # what may stand beside ids
 
@@ -34,9 +35,28 @@ def stamp_data(fingerprint: Mapping[str, Any], sources: Sequence[str] | None) ->
     return f"{fingerprint['inputs'][:12]}-{digest_json([sources, fingerprint['labels']])[:12]}"
 
 
+def check_length(flag: str, path: str, text: str) -> None:
+    """Refuse a list that has fewer samples than its first line states."""
+    if not (match := COUNT.match(text)):
+        return
+    stated = int(match[1] or match[2])
+    entries = [line for line in text.splitlines() if line.partition("#")[0].strip()]
+    count = len(entries)
+    if count > 1 and not text.endswith("\n") and len(entries[-1]) < len(entries[-2]):  # the last id lacks digits
+        count -= 1
+    if count < stated:
+        raise UsageError(
+            f"{flag} {path} is cut off after {count:,} of its {stated:,} samples: copy it again, or correct the number "
+            "in its first line if you have removed samples."
+        )
+
+
 def check_stamp(flag: str, path: str, stamp: str) -> None:
-    """Refuse a list whose stamp is that of other data. Warn of an older list, if the run beside it had other data."""
-    match = STAMP.search(read_bytes(path, flag).decode("utf-8-sig", "replace"))
+    """Refuse a list that is cut off, or whose stamp is that of other data. Warn of an older list, if the run beside it
+    had other data."""
+    text = read_bytes(path, flag).decode("utf-8-sig", "replace")
+    check_length(flag, path, text)
+    match = STAMP.search(text)
     written = match[1] if match else stamp
     run = RunFolder(Path(path).parent)
     if not match and run.has_run and Path(path) in (run.kept_samples_path, run.new_labels_path):

@@ -9,7 +9,7 @@ from pathlib import Path
 from decentralized.data.core.file_search import listed
 from decentralized.utils.stored.folder_reader import RunFolder
 
-SCORES = Path("scores.csv")
+SCORES = RunFolder.score_table_path
 SIGNS = (  # a folder with all entries of one line holds results
     (RunFolder("").stage1.config_path,),
     (RunFolder.config_path, RunFolder.metrics_path),

@@ -68,6 +68,7 @@ from decentralized.utils.errors import UsageError, unknown_name
 from decentralized.utils.process.progress import say
 from decentralized.utils.registry import BASELINES, OF_OBJECT, Share, knows
 from decentralized.utils.stored import pruning_sentences, score_sentences, sentences
+from decentralized.utils.stored.cleaned_files import find_latest
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.origin_names import DEFAULT, UNKNOWN
 from decentralized.utils.stored.run_files import read_json, read_metrics, read_partition, read_result
@@ -155,7 +156,7 @@ class Run:
         if folder.is_finished or len(self.seeds) < 2:
             return folder.is_finished
         # Above its seeds, main_pruned.py ends with one of these files instead of a summary; with --stage 1, with none.
-        results = (folder.last_comparison_path, folder.sweep_path, folder.audit_path, folder.locate_score_table())
+        results = (folder.last_comparison_path, folder.sweep_path, folder.audit_path, folder.score_table_path)
         has_results = any(path.is_file() for path in results) or self.config.get("stage") == 1
         return has_results and all(seed._has_ended for seed in self.seeds)
 
@@ -302,7 +303,7 @@ class Run:
     def _store(self, inputs: Any) -> Tensor:
         """Return inputs as data sets hold them."""
         input_field = None if self._data is None else self._data.input_field
-        return make_inputs(inputs, self._check_network(), RunFolder(self._home).columns_path, input_field)
+        return make_inputs(inputs, self._check_network(), find_latest(RunFolder(self._home).columns_path), input_field)
 
     def _check_network(self) -> TrainedModel:
         """Return the model. Raises UsageError where the open network reads what has changed."""
@@ -555,7 +556,7 @@ class Run:
 
     def _find_label_column(self) -> str | None:
         """Return the column or field that had the training labels, if it is known."""
-        path = RunFolder(self._home).columns_path
+        path = find_latest(RunFolder(self._home).columns_path)
         columns = read_column_file(str(path)) if path.is_file() else {}
         names = [name for name, column in columns.items() if column.kind in LABELS]
         names += [self.config.get("label_column") or "", self._data.label_column if self._data else ""]

@@ -201,7 +201,7 @@ def join_all_scores(folder: Path) -> Path:
     for run in runs:
         run_folder = folder / run["folder"]
         stage1 = RunFolder(run_folder / run["stages"][0]["folder"])
-        if stage1.has_run and RunFolder(run_folder).locate_score_table().is_file():
+        if stage1.has_run and RunFolder(run_folder).score_table_path.is_file():
             record = read_json(stage1.config_path)
             settings = {name: record["config"].get(name, "") for name in varied} | run["settings"]
             tables[str(record.get("identity", run_folder))] = run_folder, settings | {"seed": run["seed"]}

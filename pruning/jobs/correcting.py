@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
+from decentralized.data.corrections.correction_file import BY_MODEL
 from decentralized.data.tables.table_files import one_line
 from decentralized.pruning.jobs.cleaned_run import count_suspects, retrain_cleaned
 from decentralized.pruning.jobs.publishing import publish_run
@@ -22,6 +23,7 @@ from decentralized.training.labels.sample_record import SampleRecord
 from decentralized.training.scoring.stage1 import open_finished_run
 from decentralized.training.train_alone import train_baselines
 from decentralized.utils.config.pruning_flags import PruningConfig
+from decentralized.utils.stored.cleaned_files import find_latest
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.sentences import align_columns
 
@@ -61,9 +63,10 @@ def publish_check(check: SampleRecord, has_plots: bool, shown: int = 0) -> None:
     if check.harm:
         print("; ".join(describe_counts(check, sorted(check.harm))))
     if shown:
-        ranked = table.head(min(shown, len(check.ids_m))).drop(columns=["original", "leave_out"], errors="ignore")
+        ranked = table.head(min(shown, len(check.ids_m)))
+        ranked = ranked.drop(columns=["original", "leave_out", BY_MODEL], errors="ignore")
         print(f"\n{format_rows(ranked.to_dict('records'))}\n")
-    print(f"all samples: {RunFolder(check.run.folder).label_table_path}")
+    print(f"all samples: {find_latest(RunFolder(check.run.folder).label_table_path)}")
 
 
 def format_rows(rows: list[dict[Any, Any]]) -> str:

@@ -17,6 +17,7 @@ from decentralized.pruning.stage2.stage_comparison import locate_compared
 from decentralized.training.labels.sample_record import SampleRecord
 from decentralized.training.scoring.stage1 import FinishedRun, Stage1, sheet_of
 from decentralized.utils.process.shell_words import quote_word
+from decentralized.utils.stored.cleaned_files import find_latest
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.later_model import locate_new_model
 from decentralized.utils.stored.pruning_sentences import (
@@ -88,7 +89,7 @@ def publish_results(stage1: FinishedRun) -> None:
     """Write the report, and print where the scores and the figures are."""
     config = stage1.config
     if has_advice(stage1) and (config.prunes_by or config.sweep):
-        print(f"scores: {RunFolder(stage1.folder).locate_score_table()}")
+        print(f"scores: {find_latest(RunFolder(stage1.folder).score_table_path)}")
         print(describe_loss_curves(stage1.folder, config.plots))
     if config.plots:
         publish_report(stage1.folder, stage1.run_dir)

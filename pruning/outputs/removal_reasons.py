@@ -22,7 +22,7 @@ from decentralized.training.labels.sample_record import SampleRecord
 from decentralized.training.scoring.stage1 import FinishedRun, Stage1
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.progress import say
-from decentralized.utils.stored.cleaned_files import find_unedited, write_cleaned
+from decentralized.utils.stored.cleaned_files import find_unedited, write_sparing_edits
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.pruning_sentences import find_result, is_unchanged
 from decentralized.utils.stored.run_files import read_json
@@ -52,7 +52,7 @@ def keep_judged_labels(run: FinishedRun, record: SampleRecord) -> None:
     if judge == earlier:
         return
     if earlier and path.is_file():
-        copy = write_cleaned(usual_path.with_stem(f"{usual_path.stem}_by_{earlier}"), path.read_bytes())
+        copy = write_sparing_edits(usual_path.with_stem(f"{usual_path.stem}_by_{earlier}"), path.read_bytes())
         say(f"{path.name} now follows this command's check; the labels of the judge {earlier} stay in {copy}")
     store_parts(run, {"cleaned": {"judge": judge}})
 

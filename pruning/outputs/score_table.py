@@ -22,12 +22,15 @@ from decentralized.training.scoring.own_methods import strip_code
 from decentralized.training.scoring.stage1 import Stage1
 from decentralized.training.storage.listed_copies import name_labels
 from decentralized.utils.errors import UsageError
-from decentralized.utils.stored.folder_reader import SAMPLE_COLUMNS, RunFolder
+from decentralized.utils.stored.cleaned_files import find_latest, write_sparing_edits
+from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.pruning_sentences import has_fallen_back, spell_formula
 from decentralized.utils.stored.run_files import read_json, read_partition
 from decentralized.utils.stored.score_files import is_outdated, read_scores, strip_digest
 from decentralized.visualization.reading.sample_scores import owners_of
-from decentralized.visualization.spreadsheet import write_table
+from decentralized.visualization.spreadsheet import encode_table
+
+SAMPLE_COLUMNS = ("id", "source", "worker", "label")  # with which the table begins
 
 
 def write_score_table(stage1: Stage1) -> Path:
@@ -77,9 +80,8 @@ def write_score_table(stage1: Stage1) -> Path:
             columns[column] = np.isin(ids, np.concatenate(read_partition(stage.path))).tolist()
     columns |= {name: [formula] * len(ids) for name, formula in formulas.items()}
 
-    path = folder.locate_score_table()
-    write_table(path, [list(columns), *zip(*columns.values(), strict=True)])
-    return path
+    rows = [list(columns), *zip(*columns.values(), strict=True)]
+    return write_sparing_edits(folder.score_table_path, encode_table(rows))
 
 
 @contextlib.contextmanager
@@ -95,7 +97,7 @@ def join_score_tables(folder: Path, runs: Sequence[tuple[Path, Mapping[str, Any]
     """Write the tables of several runs as one, and return its path. Each run comes with its setting and its seed."""
 
     def read_rows(run: Path, settings: Mapping[str, Any]) -> Iterator[dict[str, Any]]:
-        with RunFolder(run).locate_score_table().open(encoding="utf-8-sig", newline="") as file:
+        with find_latest(RunFolder(run).score_table_path).open(encoding="utf-8-sig", newline="") as file:
             for row in csv.DictReader(file):
                 yield {**settings, **row}
 
@@ -107,6 +109,4 @@ def join_score_tables(folder: Path, runs: Sequence[tuple[Path, Mapping[str, Any]
             for row in read_rows(run, settings):
                 yield [row.get(name, "") for name in head]
 
-    path = RunFolder(folder).locate_score_table()
-    write_table(path, list_rows())
-    return path
+    return write_sparing_edits(RunFolder(folder).score_table_path, encode_table(list_rows()))

@@ -14,12 +14,14 @@ from decentralized.pruning.stage2.placed_plan import TrainingPlan
 from decentralized.training.core.data_split import load_data
 from decentralized.training.runner import prepare_run
 from decentralized.training.scoring.stage1 import FinishedRun, Stage1
+from decentralized.training.storage.stored_run import read_run_record
 from decentralized.training.trainer import train
 from decentralized.utils.args import Config
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.process.progress import say_once
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_files import read_result, read_sources, write_atomically
+from decentralized.utils.stored.upgrade import is_older
 
 C = TypeVar("C", bound=Config)
 Trained = tuple[dict[str, Any], Path]  # the summary and the folder of a training
@@ -58,6 +60,8 @@ def train_by_plan(stage1: FinishedRun, plan: TrainingPlan, reuse: bool) -> Train
             write_atomically(waiting[flag], operator.methodcaller("write", content))
         config = name_files(config, waiting)
         if folders.is_already_trained(config, run_dir, pruning):
+            for flag, path in waiting.items():
+                restore_cut_file(paths[flag], path.read_bytes())
             return read_result(run_dir), run_dir
         job = prepare_run(config, run_dir, stage1.job.execution if config.model == stage1.config.model else None)
         assert job is not None  # it has not ended
@@ -71,6 +75,13 @@ def train_by_plan(stage1: FinishedRun, plan: TrainingPlan, reuse: bool) -> Train
     return train(job, run_dir, notes={"pruning": pruning}), run_dir
 
 
+def restore_cut_file(path: Path, content: bytes) -> None:
+    """Write a stored file again if it has only the beginning of its content, as after an interrupted copy."""
+    if path.is_file() and path.stat().st_size < len(content) and content.startswith(path.read_bytes()):
+        write_atomically(path, operator.methodcaller("write", content))
+        say_once(f"{path} was cut off, and is restored")
+
+
 def name_files(config: C, paths: Mapping[str, Path]) -> C:
     """Return a configuration whose flags name these files."""
     flags: dict[str, Any] = {flag: str(path) for flag, path in paths.items()}
@@ -79,6 +90,9 @@ def name_files(config: C, paths: Mapping[str, Path]) -> C:
 
 def stamp_list(stage1: FinishedRun, config: PruningConfig, text: str) -> str:
     """Return a list with the stamp of its data."""
+    recorded_path = RunFolder(stage1.run_dir).sources_path
+    if recorded_path.is_file() and (recorded_path.stat().st_size or not is_older(read_run_record(stage1.run_dir))):
+        restore_cut_file(recorded_path, "".join(f"{source}\n" for source in stage1.job.dataset.sources).encode())
     sources = read_sources(stage1.run_dir)  # as recorded, so that the list stays the same if a file is renamed
     data = load_data(config) if stage1.config.changes_for_model_b else stage1.job.dataset  # images of another size
     return text.replace("\n", f"; data {stamp_data(data.fingerprint, sources)}\n", 1)

@@ -61,4 +61,4 @@ def test_a_messy_folder_becomes_a_corrected_and_exported_model(tmp_path, monkeyp
     assert sum(is_right) > 0.9 * len(changed)
 
     before, after = (load(run / "stage1" / "summary.json") for run in (first, corrected))
-    assert after["test_accuracy"] > before["test_accuracy"] + 0.02
+    assert after["test_accuracy"] > before["test_accuracy"] + 0.005

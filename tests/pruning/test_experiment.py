@@ -140,7 +140,7 @@ def test_the_scores_of_a_team_are_never_replaced(pruned_run, copy_run, tmp_path)
     run = copy_run(pruned_run)
     (run / "scores.csv").write_text("owner,id,score,source\n")
     prune(tmp_path, "--pruning_algorithm", "random", "--resume")
-    assert "kept_random_0.95" in pd.read_csv(run / "pruning_scores.csv")
+    assert "kept_random_0.95" in pd.read_csv(run / "scores_2.csv")
     train(tmp_path, "--overwrite")
     assert [path.read_text() for path in run.glob("*scores.csv")] == ["owner,id,score,source\n"]
 

@@ -169,12 +169,13 @@ def test_older_runs_show_validation_curves_with_the_final_test_loss(tmp_path, dr
     assert read_legend(figure) == ["stage 1: all samples, final test loss 3", f"stage 2: {PRUNED}, final test loss 2"]
 
 
-def test_runs_that_differ_in_more_than_the_seed_are_not_averaged_in_silence(tmp_path, draw, capsys):
+def test_runs_that_differ_in_more_than_the_seed_get_their_own_curves(tmp_path, draw, capsys):
     stages = [make_stage(tmp_path / str(k), "stage1", 3, seed=k, num_workers=n) for k, n in enumerate((4, 4, 8))]
     draw("--seeds", *stages[:2])
     assert not capsys.readouterr().err
-    draw("--seeds", *stages)
-    assert "also differ in: number of workers" in capsys.readouterr().err
+    figure = draw("--seeds", *stages)
+    assert [label.get_text() for label in figure.axes[0].get_yticklabels()] == ["4 workers", "8 workers"]
+    assert "2 curves are drawn" in capsys.readouterr().err
 
 
 def test_a_run_needs_a_stage_1_but_no_stage_2(tmp_path, draw, capsys):

@@ -15,7 +15,7 @@ from typing import Any, TypeVar
 import torch
 from torch import Tensor
 
-from decentralized.data.checked.checked_reading import read_with_checks
+from decentralized.data.checked.checked_reading import read_with_checks, restore_given_tests
 from decentralized.data.core.direction import has_direction
 from decentralized.data.core.file_search import listed
 from decentralized.data.core.given_form import Unscaled
@@ -92,8 +92,10 @@ def load_data(config: Config, **more: Any) -> Dataset:
 
 
 def read_data(config: Config, options: dict[str, Any]) -> Dataset:
-    """Return the data set as its reader gives it."""
-    return load_dataset(config.dataset_name, config.dataset_path, progress=not config.quiet, **options)
+    """Return the data set as its reader gives it, with test labels that no model has written."""
+    dataset = load_dataset(config.dataset_name, config.dataset_path, progress=not config.quiet, **options)
+    restored = restore_given_tests(config, dataset)
+    return dataset if restored is dataset else dataclasses.replace(restored, fingerprint=take_fingerprint(restored))
 
 
 def read_checked_data(config: Config, options: dict[str, Any]) -> Dataset:

@@ -14,6 +14,7 @@ from typing import Any
 import numpy as np
 import pandas as pd
 
+from decentralized.data.corrections.correction_file import BY_MODEL
 from decentralized.training.labels.label_listing import format_cell, name_labels, tabulate_labels
 from decentralized.training.labels.sample_record import TEST, SampleRecord
 
@@ -40,6 +41,7 @@ def tabulate_for_review(
         table["sample"] = np.where(places_r < n, places_r, places_r - n)
     else:
         table["sample"] = names_s[places_r].to_flat_index()
+    table[BY_MODEL] = table["suggested"]
     return table
 
 

@@ -9,15 +9,17 @@ from urllib.parse import quote
 
 import pandas as pd
 
+from decentralized.data.corrections.correction_file import BY_MODEL
 from decentralized.data.display import describe_inputs
 from decentralized.training.labels.earlier_corrections import list_corrections
 from decentralized.training.labels.label_listing import RECORDED, format_cell, record_check
 from decentralized.training.labels.review_images import locate_images, read_shown_samples
 from decentralized.training.labels.sample_record import SampleRecord
+from decentralized.utils.stored.cleaned_files import write_sparing_edits
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_files import write_json
 from decentralized.visualization.drawing.thumbnails import SIDE, draw_thumbnails
-from decentralized.visualization.spreadsheet import write_table
+from decentralized.visualization.spreadsheet import encode_table
 
 MOST_REVIEWED = 300  # samples in the report: their pictures take up to half of a page's bytes
 SHEET_SIDE = 200  # pixels of an image in label_check.png
@@ -28,11 +30,12 @@ def write_results(
 ) -> dict[str, Any]:
     """Write label_check.csv, label_check.json and, of images and sequences, label_check.png. Return the record.
     ``has_review``: the report lets the user choose corrections."""
-    folder, record = RunFolder(check.run.folder), record_check(check, table.head(len(check.ids_m)))
+    folder = RunFolder(check.run.folder)
+    record = record_check(check, table.head(len(check.ids_m)).drop(columns=BY_MODEL, errors="ignore"))
     if has_review:
         record["review"] = record_review(check, table)
     rows = [list(map(format_cell, row)) for row in table.itertuples(index=False)]
-    write_table(folder.label_table_path, [list(table.columns), *rows])
+    write_sparing_edits(folder.label_table_path, encode_table([list(table.columns), *rows]))
     write_json(folder.label_check_path, record)
     if has_plots and not any(suspect["content"] for suspect in record["suspects"]):
         from decentralized.visualization.plots.suspect_sheet import SHOWN, plot_suspects

@@ -6,8 +6,8 @@ from pathlib import Path
 
 from decentralized.data.columns.column_file import format_file, format_rows
 from decentralized.training.core.prepared_job import Job
-from decentralized.utils.files import replaced
 from decentralized.utils.process.progress import say_once
+from decentralized.utils.stored.cleaned_files import write_sparing_edits
 from decentralized.utils.stored.folder_reader import RunFolder
 
 
@@ -26,5 +26,4 @@ def write_columns(job: Job, stage: Path) -> None:
     path, given = RunFolder(stage.parent).columns_path, job.config.columns
     is_given = given is not None and Path(given).expanduser().resolve() == path.resolve()
     if job.dataset.description and RunFolder(stage).is_stage1 and not is_given:
-        with replaced(path) as draft:
-            draft.write_bytes(format_file(job.dataset.description))
+        write_sparing_edits(path, format_file(job.dataset.description))

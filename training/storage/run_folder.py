@@ -151,9 +151,11 @@ def list_derived_files(run_dir: Path) -> list[Path]:
     """Return what was computed from a stage 1 and lies beside it, except pruned runs."""
     if not RunFolder(run_dir).is_stage1:
         return []
-    patterns = (*DERIVED, RunFolder(run_dir.parent).locate_score_table().name)
-    paths = [path for pattern in patterns for path in run_dir.parent.glob(pattern)]
-    return paths + list_unedited(RunFolder(run_dir.parent).cleaned_path)
+    run = RunFolder(run_dir.parent)
+    paths = [path for pattern in DERIVED for path in run.path.glob(pattern)]
+    for table in (run.cleaned_path, run.label_table_path, run.score_table_path):
+        paths += list_unedited(table)
+    return paths
 
 
 def list_summaries(run_dir: Path) -> list[Path]:
@@ -161,5 +163,8 @@ def list_summaries(run_dir: Path) -> list[Path]:
     folder = run_dir.parent
     if not RunFolder(run_dir).is_stage1:
         return []
-    above = (*OVER_SEEDS, RunFolder(folder.parent).locate_score_table().name) if RunFolder(folder).is_seed else ()
-    return [*(path for pattern in above for path in folder.parent.glob(pattern)), *folder.glob("epochs-*")]
+    paths = list(folder.glob("epochs-*"))
+    if RunFolder(folder).is_seed:
+        paths += [path for pattern in OVER_SEEDS for path in folder.parent.glob(pattern)]
+        paths += list_unedited(RunFolder(folder.parent).score_table_path)
+    return paths

@@ -91,8 +91,18 @@ def find_difference(then: dict[str, Any], now: dict[str, Any]) -> str | None:
     return None if is_same else "the pretrained weights differ"
 
 
+def check_same_tests(run_dir: Path, job: Job) -> None:
+    """Raise :class:`UsageError` where the corrections of an older run gave it other test labels than they do now."""
+    record = read_run_record(run_dir)
+    if not is_older(record) or job.corrections is None or not job.corrections.skipped_tests:
+        return
+    if record.get("test_corrections") != job.corrections.digest_tests():
+        raise refuse_older_run(run_dir, "a model has corrected the labels that it was tested on")
+
+
 def check_same_network(run_dir: Path, job: Job) -> None:
     """Raise :class:`UsageError` where this version computes other outputs from the last weights of an older run."""
+    check_same_tests(run_dir, job)
     if is_older(read_run_record(run_dir)) and has_other_test_loss(job, run_dir, MOST_LOSS_CHANGE):
         raise refuse_older_run(run_dir, "this version builds its network differently")
 
@@ -100,6 +110,7 @@ def check_same_network(run_dir: Path, job: Job) -> None:
 def check_same_training(run_dir: Path, job: Job) -> None:
     """Raise :class:`UsageError` unless this version trains the run in a folder as its own version did."""
     check_same_run(run_dir, job)
+    check_same_tests(run_dir, job)
     distributed.run_on_rank_0(lambda: check_replay(run_dir, job))
 
 

@@ -1,27 +1,33 @@
-"""Tell a cleaned.csv that a command wrote from one that a person has edited since, by a digest beside it."""
+"""Never overwrite a table that a person has edited: cleaned.csv, label_check.csv, scores.csv and columns.csv.
+
+A digest beside each file tells whether it is still as a command wrote it.
+"""
 
 from __future__ import annotations
 
 import hashlib
 from pathlib import Path
 
+from decentralized.utils.process.progress import say_once
 from decentralized.utils.stored.run_files import write_atomically
 
 
-def write_cleaned(usual_path: Path, content: bytes) -> Path:
-    """Write the cleaned data, and return their path. An edited file stays, and the new one gets a number."""
+def write_sparing_edits(usual_path: Path, content: bytes) -> Path:
+    """Write a table, and return its path. An edited file stays, and the new one gets a number."""
     path = usual_path
     number = 1
     while is_edited(path) and path.read_bytes() != content:
         number += 1
         path = usual_path.with_stem(f"{usual_path.stem}_{number}")
+    if path != usual_path:
+        say_once(f"{usual_path} may hold your edits, and stays: the new table is {path.name}")
     write_atomically(path, lambda file: file.write(content))
     write_atomically(_locate_digest(path), lambda file: file.write(_digest(content)))
     return path
 
 
 def find_unedited(usual_path: Path) -> Path:
-    """Return the path at which the cleaned data were written last."""
+    """Return the path at which a table was written last, or will be written next."""
     path = usual_path
     number = 1
     while is_edited(path):
@@ -30,8 +36,14 @@ def find_unedited(usual_path: Path) -> Path:
     return path
 
 
+def find_latest(usual_path: Path) -> Path:
+    """Return the table to read: the one that is as it was written, or else the usual one."""
+    path = find_unedited(usual_path)
+    return path if path.is_file() else usual_path
+
+
 def list_unedited(usual_path: Path) -> list[Path]:
-    """Return the cleaned files that are as they were written, and their digests."""
+    """Return the versions of a table that are as they were written, and their digests."""
     paths = [
         path for path in usual_path.parent.glob(f"{usual_path.stem}*.csv") if path.is_file() and not is_edited(path)
     ]

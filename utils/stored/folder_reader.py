@@ -25,12 +25,12 @@ from decentralized.utils.stored.upgrade import read_run_config, upgrade_comparis
 DERIVED = (  # what is computed from stage 1 and lies beside it
     "alone", "influence", "jobs", "audit.*", "retrainings-*.json", "queries-*.json", "smoothness*.json",
     "shares-*.json", "sweep.*", "comparison*", "node_view_*", "edges.png", "explain.*", "scores_*.png",
-    "extremes_*.png", "report.html", "outdated", "label_check.*", "loss.png", "refit_*", "times.json",
+    "extremes_*.png", "report.html", "outdated", "label_check.json", "label_check.png", "loss.png", "refit_*",
+    "times.json",
 )  # fmt: skip
 OVER_SEEDS = (
     "audit.json", "sweep.*", "comparison*.json", "summary.json", "seeds.png", "loss.png", "report.html", "times.json",
 )  # fmt: skip
-SAMPLE_COLUMNS = ("id", "source", "worker", "label")  # with which the table of a pruning's scores begins
 
 
 class _Entry:
@@ -92,6 +92,7 @@ class RunFolder:
     sheet_path = _Entry("to_check.csv")
     copies_path = _Entry("copies.csv")
     columns_path = _Entry("columns.csv")
+    score_table_path = _Entry("scores.csv")
     report_path = _Entry("report.html")
     times_path = _Entry("times.json")
     agreed_path = _Entry("agreed.json")  # of a real owner
@@ -126,17 +127,6 @@ class RunFolder:
     def locate_refit(self, stage: str) -> RunFolder:
         """Return the folder of a stage's model with its last layer refitted on the checked samples."""
         return RunFolder(self.path / f"refit_{stage}")
-
-    def locate_score_table(self) -> Path:
-        """Return the path of scores.csv, or a longer name where a team or the user has written that file."""
-        path = self.path / "scores.csv"
-        head = ",".join(SAMPLE_COLUMNS).encode()
-        while path.is_file():
-            with path.open("rb") as file:
-                if file.read(len(head)) == head:
-                    break
-            path = path.with_name(f"pruning_{path.name}")
-        return path
 
     def list_experiments(self) -> list[Path]:
         """List the records of the experiments in this folder, the oldest first."""

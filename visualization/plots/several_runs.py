@@ -9,7 +9,6 @@ import hashlib
 import math
 import os
 import re
-import warnings
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -21,6 +20,7 @@ from matplotlib.figure import Figure
 from matplotlib.ticker import EngFormatter, MaxNLocator
 
 from decentralized.utils.errors import UsageError
+from decentralized.utils.process.progress import say
 from decentralized.utils.stored.checked_json import damaged
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_files import PathLike, read_predictions
@@ -48,7 +48,7 @@ from decentralized.visualization.drawing.style import (
     wrap_name,
 )
 from decentralized.visualization.reading.compared_stages import choose_compared_stages, identify_run, read_pruning
-from decentralized.visualization.reading.run_names import list_unlike_settings
+from decentralized.visualization.reading.run_names import group_seeds
 from decentralized.visualization.reading.stage_groups import UNFINISHED, StageGroup, add_progress
 
 UNSCORED = ("random", "noprune", "drop", "relabel")  # ways of pruning in which no score has a say
@@ -69,7 +69,11 @@ def draw_runs(runs: Sequence[PathLike], loss: bool = False, names: Sequence[str]
     standard deviation. ``loss``: in the place of their metric. ``names``: what to call them; by default the settings in
     which they differ. Raises UsageError where they are not measured alike.
     """
-    groups = find_compared_stages(runs, names)
+    return draw_groups(find_compared_stages(runs, names), loss)
+
+
+def draw_groups(groups: dict[str, StageGroup], loss: bool = False) -> Figure:
+    """Draw named stages on one sheet, each as the mean of its seeds."""
     stages = [stage for group in groups.values() for stage in group.stages]
     shown = common_measures(stages)
     measure = shown.loss if loss else shown.metric
@@ -187,11 +191,12 @@ def plot_seeds(run_dirs: Sequence[PathLike], out: PathLike) -> Path:
 
 
 def draw_runs_of_seeds(run_dirs: Sequence[PathLike]) -> Figure:
-    """Draw the runs of several seeds as mean and standard deviation."""
+    """Draw the runs of several seeds as mean and standard deviation. Runs with other settings get their own curves."""
     _resolve(run_dirs)
     shown = common_measures(run_dirs)
-    if others := list_unlike_settings(run_dirs):
-        warnings.warn(f"these runs are averaged as seeds, but they also differ in: {', '.join(others)}", stacklevel=2)
+    if len(groups := group_seeds(run_dirs)) > 1:
+        say(f"these runs differ in more than their seed, so {len(groups)} curves are drawn: {'; '.join(groups)}")
+        return draw_groups({name: StageGroup(stages) for name, stages in groups.items()})
     group = StageGroup([Path(path) for path in run_dirs])
     left_out = [RunFolder(stage).read_evaluations() for stage in group.stages if stage not in group.averaged]
     return draw_seeds(group.read_curves(), load_group_final(group, shown.metric), shown, left_out)

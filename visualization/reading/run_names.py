@@ -10,6 +10,7 @@ from typing import Any
 
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.files import PathLike
+from decentralized.utils.registry import AUTO
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.pruning_sentences import KEEPING_ALL, format_share, name_pruning
 from decentralized.utils.stored.stage_folders import seeds_or_stage
@@ -50,9 +51,18 @@ PHRASES = {  # settings that a legend does not write as "name value"
 UNCLEAR_GRAPHS = ("base", "random", "file", "nearest")  # these names need the word "graph"
 
 
-def list_unlike_settings(folders: Sequence[PathLike]) -> list[str]:
-    """Return the settings, other than the seed, that tell these runs apart."""
-    return [spell_flag(name) for name in varied_settings.choose_settings(_read_rows(folders)) if name != "seed"]
+def group_seeds(stages: Sequence[PathLike]) -> dict[str, list[Path]]:
+    """Return the stages that differ only in their seed, by a name of their settings."""
+    rows = _read_rows(stages)
+    settings = [name for name in varied_settings.choose_settings(rows) if name != "seed"]
+    for row, stage in zip(rows, stages, strict=True):
+        if (RunFolder(stage).read_setup()["pruning"] or {}).get("is_auto"):  # each seed keeps another share
+            row.config["kept"] = AUTO
+    groups: dict[tuple[str, ...], list[Path]] = {}
+    for key, stage in zip(varied_settings.list_keys(rows, settings), stages, strict=True):
+        groups.setdefault(key, []).append(Path(stage))
+    names = name_rows([read_seeds_row(paths) for paths in groups.values()])
+    return dict(zip(names, groups.values(), strict=True))
 
 
 def phrase_flags(flags: dict[str, str]) -> str:

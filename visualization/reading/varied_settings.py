@@ -53,10 +53,15 @@ def choose_settings(rows: Sequence[Row]) -> list[str]:
 
 def find_alike(rows: Sequence[Row], settings: Sequence[str]) -> list[bool]:
     """Return for each run whether another run has the same values of these settings."""
-    columns = [_list_values(rows, name) for name in settings]
-    keys = [tuple(column[k] for column in columns) for k in range(len(rows))]
+    keys = list_keys(rows, settings)
     counts = Counter(keys)
     return [counts[key] > 1 for key in keys]
+
+
+def list_keys(rows: Sequence[Row], settings: Sequence[str]) -> list[tuple[str, ...]]:
+    """Return for each run its values of these settings, as texts."""
+    columns = [_list_values(rows, name) for name in settings]
+    return [tuple(column[k] for column in columns) for k in range(len(rows))]
 
 
 def _list_values(rows: Sequence[Row], name: str) -> list[str]:

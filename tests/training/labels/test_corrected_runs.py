@@ -97,7 +97,6 @@ def test_the_content_names_the_run_and_finds_it_again(tmp_path):
 @pytest.mark.slow
 @pytest.mark.ci_every(2)
 @pytest.mark.parametrize("kind", ["arrays", "frame"])
-@pytest.mark.filterwarnings("ignore:.*a model has suggested")
 def test_a_second_review_keeps_the_first_corrections(tmp_path, kind):
     X, y = (part[:400] for part in load_digits(return_X_y=True))
     y[::20] = (y[::20] + 5) % 10
@@ -106,6 +105,7 @@ def test_a_second_review_keeps_the_first_corrections(tmp_path, kind):
     first = dl.train(data, results_dir=tmp_path, **SMALL)
     table = first.check_labels().assign(leave_out=False)
     tests = table.index[table["part"] == "test"]
+    table.loc[tests, "model_suggested"] = None  # a person confirms these
     table.loc[tests[-1], "leave_out"] = True
     table.loc[tests[-2], "suggested"] = (table.loc[tests[-2], "label"] + 1) % 10
     wanted = table.set_index("sample").sort_index()

@@ -74,13 +74,13 @@ def test_corrections_ask_for_the_checked_labels_of_their_run(file, tmp_path, mon
     assert "had --checked_labels val: repeat that flag" in output and "older version" not in output
 
 
-def test_test_labels_that_a_model_has_written_get_a_warning(tmp_path, monkeypatch, capsys):
+def test_test_labels_that_a_model_has_written_are_skipped(tmp_path, monkeypatch, capsys):
     use_made_up_judge(monkeypatch)
     data = write_scenes(tmp_path / "photos", scenes=(120, 0, 0))
     run = train(tmp_path, *data).parent
     assert check_labels.main([run, *JUDGE, "--no-plots"]) == 0
     train(tmp_path, *data, "--corrections", run / "cleaned.csv", name="again")
-    assert "so the test accuracy is too good unless you have reviewed them" in capsys.readouterr().err
+    assert "(in the test set: 0 and 0); a model's suggestions for" in capsys.readouterr().err
 
 
 @pytest.mark.slow

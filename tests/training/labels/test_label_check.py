@@ -25,7 +25,7 @@ from decentralized.utils.statistics import auroc
 from decentralized.visualization.report import __main__ as report
 from tests.command import LONGER, arguments, load, read_files, refused, train, train_until_killed
 
-COLUMNS = ["part", "sample", "source", "owner", "label", "suggested", "probability"]
+COLUMNS = ["part", "sample", "source", "owner", "label", "suggested", "probability", "model_suggested"]
 X, Y = load_digits(return_X_y=True)
 
 

@@ -11,6 +11,7 @@ import numpy as np
 
 from decentralized.data.annotations.label_copies import ADDED, CALLED_WRONG, name_added_columns
 from decentralized.data.checked.user_table import read_as_typed
+from decentralized.data.corrections.cleaned_list import SUGGESTS
 from decentralized.training.labels.returned.row_verdicts import judge_rows, list_corrected_labels, list_labels
 from decentralized.training.labels.returned.user_rows import UserData
 from decentralized.training.labels.sample_record import RowChange, Rule, SampleRecord
@@ -33,6 +34,8 @@ def tabulate_cleaned(data: UserData, record: SampleRecord) -> Iterator[list[str]
         if source in data.given_labels and label_places:
             cells[label_places[0]] = data.spell(data.given_labels[source])
         corrected, added = describe_label(data, source, verdicts[place] if place >= 0 else None)
+        if place >= len(data.job.dataset.targets_n) and added[CALLED_WRONG] == "True":  # shows an edit of that label
+            added["label_reason"] += f"{SUGGESTS}{corrected}"
         reason = "left out" if source in data.removers else (record.removals or {}).get(place, "")
         remover = data.removers.get(source) or record.changes.get(place, RowChange()).removed_by
         added |= {"is_removed": str(bool(reason)), "removal_reason": reason, "removed_by": remover}

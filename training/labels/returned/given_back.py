@@ -18,7 +18,7 @@ from decentralized.training.labels.returned.row_verdicts import list_corrected_l
 from decentralized.training.labels.returned.user_rows import UserData
 from decentralized.training.labels.sample_record import SampleRecord
 from decentralized.utils.random import numpy_rng
-from decentralized.utils.stored.cleaned_files import write_cleaned
+from decentralized.utils.stored.cleaned_files import write_sparing_edits
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.visualization.spreadsheet import encode_table, write_table
 
@@ -31,11 +31,9 @@ def write_user_files(record: SampleRecord) -> list[str]:
     job, folder = record.run.job, record.run.folder
     given = {i: change.given_label for i, change in record.changes.items() if change.given_label is not None}
     data = UserData(job, {job.dataset.sources[i]: job.dataset.task.names[label] for i, label in given.items()})
-    usual_path = RunFolder(folder).cleaned_path
-    path = write_cleaned(usual_path, encode_table(tabulate_cleaned(data, record)))
+    path = write_sparing_edits(RunFolder(folder).cleaned_path, encode_table(tabulate_cleaned(data, record)))
     rows = tabulate_sheet(data, record)
-    remark = "" if path == usual_path else f" ({usual_path.name} may hold your edits, and stays)"
-    lines = [f"cleaned data: {path}{remark}"]
+    lines = [f"cleaned data: {path}"]
     if count := sum(not row[1] and row[0] not in data.left_out for row in rows[1:]):
         kind = "least certain" if can_refit(job) else "random"
         path = write_sheet(RunFolder(folder).sheet_path, rows)
