@@ -15,7 +15,7 @@ from statistics import fmean
 import numpy as np
 import pandas as pd
 
-from decentralized.data.annotations.class_names import MARKS, find_abstentions
+from decentralized.data.annotations.class_names import MARKS, find_abstentions, list_missing_labels
 from decentralized.data.annotations.label_lists import NONE, Answer, Answers, read_answers, write_answer
 from decentralized.data.core.file_search import listed
 from decentralized.data.tables.cell_values import MISSING
@@ -43,11 +43,11 @@ class LabelRows:
 
 @dataclass(frozen=True)
 class LabelRules:
-    """Say how labels are meant. ``kind``: the value of --label_kind. ``is_minus_usual``: see ``find_abstentions``.
+    """Say how labels are meant. ``kind``: the value of --label_kind. ``may_be_values``: many numbers mean a regression.
     ``missing``: the user's own words for no label, which replace the guess. ``checked``: labels that a person chose."""
 
     kind: str | None = None
-    is_minus_usual: bool = True
+    may_be_values: bool = False
     missing: Collection[str] = ()
     checked: Sequence[str] = ()
 
@@ -74,7 +74,8 @@ def settle_labels(rows: LabelRows, rules: LabelRules) -> tuple[list[str], np.nda
 
     # 2. Let the answers of each item vote.
     first_R, answers_R = _gather_answers(rows, answers)
-    winner_R = [_choose_answer(own, are_values, is_multilabel) for own in answers_R]
+    missing = list_missing_labels(names)
+    winner_R = [_choose_answer(own, are_values, is_multilabel, missing) for own in answers_R]
     notes += _say_votes(rows, answers_R, winner_R, are_values)
     if is_multilabel and rules.kind != "classes":
         fact = "a sample may have several labels"
@@ -97,13 +98,15 @@ def _gather_answers(rows: LabelRows, answers: Answers) -> tuple[np.ndarray, list
     return np.array(first_R, np.int64), answers_R
 
 
-def _choose_answer(answers: Sequence[Answer], are_values: bool, is_multilabel: bool) -> Answer | None:
+def _choose_answer(
+    answers: Sequence[Answer], are_values: bool, is_multilabel: bool, missing: Collection[str]
+) -> Answer | None:
     """Return the answer that counts for one item; None if it has none, or if they tie."""
     if len(answers) < 2:
         return next(iter(answers), None)
     if are_values:
         return _average(answers)
-    return _vote_on_each_name(answers) if is_multilabel else _vote_on_class(answers)
+    return _vote_on_each_name(answers) if is_multilabel else _vote_on_class(answers, missing)
 
 
 def _are_measurements(names: Collection[str]) -> bool:
@@ -122,20 +125,20 @@ def _find_abstentions(
     marks = {name for name in names if name.lower().removesuffix(".0") in MARKS}
     if rules.missing:
         return {name for name in marks if spell_category(name) in map(spell_category, rules.missing)}, []
-    may_be_values = rules.kind is None and not rules.is_minus_usual and sum(map(str.isdecimal, names)) >= MOST_CLASSES
+    may_be_values = rules.kind is None and rules.may_be_values and sum(map(str.isdecimal, names)) >= MOST_CLASSES
     if not marks or are_values or may_be_values:
         return set(), []
     counts: dict[str, Counter[str]] = defaultdict(Counter, checked=Counter(map(spell_value, rules.checked)))
     for (part, cell), count in Counter(zip(rows.part_R, rows.cell_R, strict=True)).items():
         for name in (name for answer in answers[cell] for name in answer if name.lower() not in UNKNOWN):
             counts[part][spell_value(name)] += count
-    abstentions, notes = find_abstentions(counts, rules.is_minus_usual)
+    abstentions, notes = find_abstentions(counts)
     return {name for name in marks if spell_value(name) in abstentions}, notes
 
 
-def _vote_on_class(answers: Sequence[Answer]) -> Answer | None:
+def _vote_on_class(answers: Sequence[Answer], missing: Collection[str]) -> Answer | None:
     """Return the commonest answer; None where two are as common. Spellings such as Cat and cat count as one."""
-    names = [name for (name,) in answers if name.lower() not in UNKNOWN]
+    names = [name for (name,) in answers if name.lower() not in missing]
     ranking = Counter(map(spell_category, names)).most_common(2)
     if not ranking or (len(ranking) == 2 and ranking[0][1] == ranking[1][1]):
         return None

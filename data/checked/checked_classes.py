@@ -47,7 +47,7 @@ def _is_missing(cell: str, names: Sequence[str], missing: Collection[str]) -> bo
     """Return whether a cell that names no class says that there is no label."""
     if not missing and spell_loosely(cell) in MARKS:
         return True
-    labels, _ = read_classes([*names, cell], is_minus_missing=False, missing=missing)
+    labels, _ = read_classes([*names, cell], missing=missing)
     return not labels[-1]
 
 

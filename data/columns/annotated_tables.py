@@ -18,6 +18,7 @@ from decentralized.data.annotations.label_copies import find_checked_columns
 from decentralized.data.annotations.label_lists import are_soft_labels
 from decentralized.data.annotations.voting import LabelRows, LabelRules, has_plain_labels, settle_labels
 from decentralized.data.columns.description import FEATURES
+from decentralized.data.columns.guesses import names_classes
 from decentralized.data.core.arrays import ReadOptions
 from decentralized.data.core.file_search import listed
 from decentralized.data.exports.tools import read_exports
@@ -153,8 +154,8 @@ def _settle(
     # 2. Let the answers vote.
     rows = LabelRows(label, cell_R, part_R, item_R, lambda row: "{}, line {}".format(*place_R[row]))
     label_kind = "classes" if request.kind == "pixels" else options.label_kind
-    is_minus_usual = bool(request.content_names)
-    rules = LabelRules(label_kind, is_minus_usual, options.missing_values, options.checked_classes)
+    may_be_values = not request.content_names and not names_classes(label)
+    rules = LabelRules(label_kind, may_be_values, options.missing_values, options.checked_classes)
     label_R, first_R, label_notes = settle_labels(rows, rules)
 
     # 3. Keep the first row of each item, with its label and with cells that only its other rows have filled.

@@ -15,7 +15,10 @@ import numpy as np
 import pandas as pd
 
 from decentralized.data.columns.description import Choice
+from decentralized.data.tables.multipliers import has_multipliers
 from decentralized.data.tables.notation import (
+    LONG_YEAR,
+    MULTIPLIERS,
     NO_NUMBER,
     DateCounts,
     NumberCounts,
@@ -39,7 +42,8 @@ COLLISIONS = 5.0  # that measured whole numbers would have, where counted ones h
 class CellCounts:
     """Counts of a column. ``words``: cells such as NA and None; ``known``: all others that are not empty, of which
     ``distinct`` differ and ``odd`` of these are no numbers (in a sum, upper bounds); ``few``: these, if they are few.
-    ``fractions``, ``padded`` (01234) and ``hours`` count cells. ``counting``: rows of tables that it numbers;
+    ``fractions``, ``padded`` (01234) and ``hours`` count cells. ``multiplied``: rows of tables in which 1.2K is 1200;
+    ``short_years``: rows of tables whose years have two digits; ``counting``: rows of tables that it numbers;
     ``differing``: rows of tables in most of whose rows it differs;
     ``types``: rows by what their file declares, where 'code' is text that has only digits."""
 
@@ -52,6 +56,8 @@ class CellCounts:
     hours: int = 0
     counting: int = 0
     differing: int = 0
+    multiplied: int = 0
+    short_years: int = 0
     words: Counter[str] = field(default_factory=Counter)
     types: Counter[str] = field(default_factory=Counter)
     amounts: NumberCounts = field(default_factory=NumberCounts)
@@ -59,11 +65,18 @@ class CellCounts:
     few: frozenset[str] | None = frozenset()
 
     def __add__(self, other: CellCounts) -> CellCounts:
+        if self.is_empty != other.is_empty:  # a file that lacks a column says nothing about its kind
+            return other if self.is_empty else self
         sums = {name: value + getattr(other, name) for name, value in vars(self).items() if name != "few"}
         few = None if self.few is None or other.few is None else self.few | other.few
         if few is None or len(few) > FEW:
             return CellCounts(**sums, few=None)
         return CellCounts(**sums | {"distinct": len(few)}, few=few)
+
+    @property
+    def is_empty(self) -> bool:
+        """Return whether all cells are empty."""
+        return not self.known and not self.words
 
     @property
     def numbers(self) -> int:
@@ -98,6 +111,8 @@ def summarize_column(column: pd.Series, separator: str, declared: str, choice: C
     sample = known_D.iloc[:: len(known_D) // SAMPLE + 1]
 
     if len(known_D) <= SAMPLE or choice.kind in ("number", "value") or _has_numbers(sample):
+        if _is_multiplied(column, known_D, choice):
+            counts = replace(counts, multiplied=len(column))
         counts = _add_number_counts(counts, column, known_D, separator, declared)
 
     is_mostly_text = column.dtype.kind == "O" and 2 * counts.numbers < counts.known
@@ -106,7 +121,8 @@ def summarize_column(column: pd.Series, separator: str, declared: str, choice: C
             counts = replace(counts, hours=int(np.isfinite(read_hours(column)).sum()))
         if choice.kind == "date" or _has_dates(sample):
             _, date_counts = parse_dates(column)
-            counts = replace(counts, dates=date_counts)
+            has_short_years = not all(map(LONG_YEAR.search, write_cells(sample)))
+            counts = replace(counts, dates=date_counts, short_years=len(column) if has_short_years else 0)
     return counts
 
 
@@ -147,7 +163,7 @@ def _add_number_counts(
     counts: CellCounts, column: pd.Series, known_D: pd.Series, separator: str, declared: str
 ) -> CellCounts:
     """Parse a column as numbers, and return its counts with what that shows. ``known_D`` holds its distinct cells."""
-    amounts = parse_amounts(column, separator, is_declared=declared == "number")
+    amounts = parse_amounts(column, separator, declared == "number", has_multipliers=counts.multiplied > 0)
     values_R = amounts.read(amounts.counts.proven or ".", amounts.counts.unit)
     depends_on_mark_R = amounts.by_mark["."] != amounts.by_mark[","]
     is_fraction_R = np.isfinite(values_R) & (values_R != np.floor(values_R)) & ~depends_on_mark_R
@@ -166,9 +182,18 @@ def _add_number_counts(
     )
 
 
+def _is_multiplied(column: pd.Series, known_D: pd.Series, choice: Choice) -> bool:
+    """Return whether 1.2K is 1200 in a column. The unit K in --columns says that it is not."""
+    if choice.has_multipliers is not None:
+        return choice.has_multipliers
+    if column.dtype.kind != "O" or (choice.unit or "").lower() in MULTIPLIERS:
+        return False
+    return has_multipliers(str(column.name), known_D.tolist())
+
+
 def _has_numbers(cells: pd.Series) -> bool:
     """Return whether any cell is a number."""
-    return bool(np.isfinite(parse_amounts(cells).by_mark["."]).any())
+    return bool(np.isfinite(parse_amounts(cells, has_multipliers=True).by_mark["."]).any())
 
 
 def _has_dates(cells: pd.Series) -> bool:

@@ -10,6 +10,7 @@ FEATURES = ("number", "date", "time", "category")
 LABELS = ("classes", "value", "finding")
 LEFT_OUT = "left out"
 KINDS = (*FEATURES, *LABELS, "owner", "group", "split", LEFT_OUT)
+NOTATION = ("mark", "unit", "order", "has_multipliers", "is_past")  # a model that lacks one reads cells without it
 OF_DATES = ("days", "month", "weekday", "hour")
 
 
@@ -26,7 +27,8 @@ class Scale(NamedTuple):
 class Column:
     """Say how a column is read. ``mark``, ``unit`` and ``order``: its notation ('': none was seen). ``absent``: words
     that stand for a missing value (None: the usual ones). ``remark``: why it is left out, or what else to know of it.
-    ``is_stated``: the user has said its mark.
+    ``is_stated``: the user has said its mark. ``has_multipliers``: 1.2K is 1200. ``is_past``: a year of two digits
+    never lies in the future.
 
     The training rows add its categories (``values``), whether a feature says that it is missing (``has_gaps``), and a
     scale for each of its quantities. ``is_cut``: a number beyond the ends of its scale counts as the nearer end."""
@@ -43,6 +45,8 @@ class Column:
     has_gaps: bool = False
     scales: tuple[Scale, ...] = ()
     is_cut: bool = False
+    has_multipliers: bool = False
+    is_past: bool = False
 
     @property
     def quantities(self) -> list[str]:
@@ -62,7 +66,7 @@ class Column:
     def record(self) -> dict[str, Any]:
         """Return what a model keeps of it. That is no remark, which may quote a cell."""
         record: dict[str, Any] = {"name": self.name, "kind": self.kind}
-        record |= {key: value for key in ("mark", "unit", "order") if (value := getattr(self, key))}
+        record |= {key: value for key in NOTATION if (value := getattr(self, key))}
         if self.absent is not None:
             record["absent"] = list(self.absent)
         if self.kind == "category":
@@ -76,7 +80,7 @@ def read_column(record: Mapping[str, Any] | str) -> Column:
     """Return the column that a model has recorded, in any format; a bare name is a number."""
     if isinstance(record, str):
         return Column(record, "number")
-    notation = {key: record.get(key, "") for key in ("mark", "unit", "order")}
+    notation = {key: record[key] for key in NOTATION if key in record}
     return Column(
         record["name"], record["kind"], **notation, absent=tuple(record["absent"]) if "absent" in record else None,
         values=tuple(record.get("values", ())), has_gaps=record.get("missing", False),
@@ -98,3 +102,5 @@ class Choice:
     unit: str | None = None
     order: str = ""
     absent: tuple[str, ...] | None = None
+    has_multipliers: bool | None = None
+    is_past: bool | None = None

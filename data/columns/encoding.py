@@ -58,6 +58,8 @@ def read_values(table: Table, columns: Sequence[Column]) -> tuple[Values, list[s
             values_R = notation.read_hours(empty_cells(cells, column.absent or ()))
         else:
             values_R = read_days(column, empty_cells(cells, column.absent or ()), notes)
+            if column.is_past:
+                values_R = notation.move_into_past(values_R, cells)
         is_unreadable_R = np.isinf(values_R)
         if is_unreadable_R.any():
             notes.append(_describe_unreadable(column.name, cells[is_unreadable_R]))
@@ -68,7 +70,8 @@ def read_values(table: Table, columns: Sequence[Column]) -> tuple[Values, list[s
 def _parse_numeric_column(table: Table, column: Column) -> Amounts:
     """Parse the cells of a column as numbers, after emptying those that stand for a missing value."""
     cells = empty_cells(table.cells[column.name], column.absent or ())
-    return notation.parse_amounts(cells, table.separator, is_declared=table.types.get(column.name) == "number")
+    is_declared = table.types.get(column.name) == "number"
+    return notation.parse_amounts(cells, table.separator, is_declared, column.has_multipliers)
 
 
 def _describe_unreadable(name: str, cells: pd.Series) -> str:

@@ -10,7 +10,7 @@ from decentralized.data.columns.cell_counts import FEW, CellCounts
 from decentralized.data.columns.description import FEATURES, LEFT_OUT, Choice, Column
 from decentralized.data.tables.header_rows import MOSTLY
 from decentralized.data.tables.nested_columns import ANNOTATION, BINARY, NESTED
-from decentralized.data.tables.notation import CURRENCY, UNKNOWN, NumberCounts, choose_marks
+from decentralized.data.tables.notation import CURRENCY, MULTIPLIERS, UNKNOWN, NumberCounts, choose_marks
 from decentralized.data.tables.table_files import plain_name, shortened
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.notes import Note
@@ -30,7 +30,12 @@ PERSONS = "patient subject person participant customer client user member employ
 THINGS = "order record row serial sample account ticket invoice policy transaction"
 NUMBER_WORDS = {"no", "nr", "nbr", "num", "number", "nummer", "code", "key", "#"}
 ID_WORDS = {"id", "uuid", "guid", "mrn", "ssn", "identifier", "phone", "telephone"}
-CODES = re.compile(r"\b(zip|zipcode|postal|postcode|plz|code|icd\d*)\b")
+CODES = re.compile(  # the end of a name: zip_income is a quantity, and so is lines_of_code
+    r"\b(zip|(zip|post|postal|pin|area)code|postal|postale|plz|postleitzahl|cep|fips|icd ?\d*|(?<!\bof )code|\w+ id)"
+    r"( ?\d)?$"
+)
+CLASS_NAMES = re.compile(r"(\w+ )?(class(es?)?|klasse|clase|category)( (id|index|idx|no|nr|number|code|label))?")
+BIRTH = re.compile(r"birth|\b(born|dob|bday|geb)\b|gebo[or]|geburt|naissance|nacimiento|nasci|urodz|рожд|出生")
 FAR_AHEAD = 71 * 365  # days since 1970
 FEWEST_PERSONS = 4  # fewer values of 'patient' or 'member' say whether somebody is one
 CALENDAR = {"year", "jahr", "month", "week", "day", "age"}
@@ -56,12 +61,14 @@ def describe_columns(
         if column.name in guessed_marks:
             column, notation_notes = choose_notation(column, counts.amounts, choice, guessed_marks[column.name], mark)
             notes += notation_notes
+            if counts.multiplied:
+                unit = "" if column.unit.lower() in MULTIPLIERS else column.unit  # of a table with nothing but K
+                column = replace(column, unit=unit, has_multipliers=True)
+                notes.append(f"K, M and B in {column.name} are read as thousands, millions and billions")
         elif column.kind == "date":
             column_order = choose_order(column.name, counts, asked=(order, choice.order), beside=certain_orders)
-            column = replace(column, order=column_order)
-            _, last_day = counts.dates.spans.get(column_order, (0, 0))
-            if last_day > FAR_AHEAD:
-                notes.append(f"{column.name} has dates after 2040: years of two digits below 69 are read as 20xx")
+            column, century_notes = choose_century(replace(column, order=column_order), counts, choice)
+            notes += century_notes
         elif column.kind == "classes" and counts.types["code"] and counts.fractions:
             notes.append(f"{column.name} is stored as text, so its numbers are classes: see --label_kind value")
         described.append(column)
@@ -144,6 +151,21 @@ def choose_order(name: str, counts: CellCounts, asked: Sequence[str], beside: se
     )
 
 
+def choose_century(column: Column, counts: CellCounts, choice: Choice) -> tuple[Column, list[str]]:
+    """Return a column of dates that knows whether its years of two digits lie in the past, and a note.
+
+    Births do. So do dates that reach both 69 and 68, which would otherwise be a century apart."""
+    first_day, last_day = counts.dates.spans.get(column.order, (0, 0))
+    is_torn = first_day < 5 * 365 and last_day > 93 * 365
+    is_birth = BIRTH.search(" ".join(split_words(column.name))) is not None
+    is_past = bool(counts.short_years and (is_birth or is_torn)) if choice.is_past is None else choice.is_past
+    notes = []
+    if counts.short_years and last_day > FAR_AHEAD:
+        example = "55 is 1955" if is_past else "55 is 2055, unless you write four digits"
+        notes.append(f"{column.name} has years of two digits: {example}")
+    return replace(column, is_past=is_past), notes
+
+
 def choose_kind(name: str, counts: CellCounts, choice: Choice) -> Column:
     """Return a column with its kind."""
     column = Column(name, choice.kind, absent=choice.absent)
@@ -162,8 +184,9 @@ def choose_kind(name: str, counts: CellCounts, choice: Choice) -> Column:
     kind, remark = guess_kind(counts)
     if reason := find_identifier(name, kind, counts):
         return replace(column, kind=LEFT_OUT, remark=reason)
-    if kind == "number" and not counts.fractions and counts.distinct > 2 and is_code(name):
-        remark = "codes? see --category_columns"
+    are_whole = kind == "number" and not _has_fractions(counts) and not counts.amounts.unit
+    if are_whole and is_code(name) and 2 < counts.distinct <= counts.rows / 2:
+        return replace(column, kind="category", remark="codes, by its name")
     return replace(column, kind=kind, remark=remark)
 
 
@@ -192,7 +215,9 @@ def are_numbers(counts: CellCounts) -> bool:
 
 def choose_label_kind(column: Column, counts: CellCounts) -> Column:
     """Return the label column with its kind: 'value' (regression) if it holds measurements, and otherwise 'classes'."""
-    if column.kind == LABEL and _are_measurements(counts) and not _are_codes(counts):
+    are_numbered = _are_plain_numbers(counts) and not _has_fractions(counts) and not counts.amounts.unit
+    is_named = names_classes(column.name) and are_numbered and counts.rows >= 3 * counts.distinct
+    if column.kind == LABEL and _are_measurements(counts) and not _are_codes(counts) and not is_named:
         may_be_classes = counts.rows >= 10 * counts.distinct and not _has_fractions(counts)
         return replace(column, kind="value", remark="classes? see --label_kind" if may_be_classes else "")
     are_classes_numbered = _are_plain_numbers(counts) and counts.distinct > 1 and counts.types["text"] < counts.rows
@@ -263,4 +288,9 @@ def is_identifier_name(name: str) -> bool:
 
 def is_code(name: str) -> bool:
     """Return whether a name is that of a code, whose size means nothing."""
-    return CODES.search(" ".join(split_words(name))) is not None or is_identifier_name(name)
+    return CODES.search(" ".join(split_words(name))) is not None
+
+
+def names_classes(name: str) -> bool:
+    """Return whether a name is such as class or ClassId. Regression targets are called label and target too."""
+    return CLASS_NAMES.fullmatch(" ".join(split_words(name))) is not None

@@ -1,6 +1,6 @@
 """Collect the tables whose rows are samples, from a file, a folder or a DataFrame, with one name for each column.
 
-Legend: R rows.
+Legend: R rows, S sources.
 """
 
 from __future__ import annotations
@@ -8,6 +8,8 @@ from __future__ import annotations
 import re
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass, replace
+from functools import cache
+from itertools import compress
 from pathlib import Path
 
 import numpy as np
@@ -15,11 +17,12 @@ import pandas as pd
 
 from decentralized.data.annotations.label_copies import fill_labels
 from decentralized.data.columns.annotated_tables import list_ignored, read_annotations
+from decentralized.data.columns.cell_counts import FEW
 from decentralized.data.columns.description import LEFT_OUT, Column
 from decentralized.data.core.file_search import displayable, find_files, is_about, listed
 from decentralized.data.labelling.column_roles import ColumnRoles, RoleRequest, decide_roles
 from decentralized.data.labelling.sample_list import PARTS
-from decentralized.data.labelling.table_parts import find_table_parts, leave_out_other_splits
+from decentralized.data.labelling.table_parts import find_table_parts, leave_out_other_splits, list_row_parts
 from decentralized.data.tables import table_files
 from decentralized.data.tables.cell_style import USUAL_STYLE, CellStyle
 from decentralized.data.tables.earlier_runs import leave_out_runs
@@ -145,7 +148,7 @@ def _find_tables(folder: Path) -> tuple[list[Path], list[str]]:
 def match_sources(sources: Sequence[Source], labels: Collection[str]) -> tuple[list[Source], list[str]]:
     """Give all tables the same columns, and return them with notes on the files and columns that are left out.
 
-    The widest table with a label sets the names. A table that only lacks labels gets empty ones."""
+    The widest table with a label spells the names. A table gets empty cells for a column that it lacks."""
     label_names = set(map(table_files.plain_name, labels))
 
     def has_label(source: Source) -> bool:
@@ -157,17 +160,28 @@ def match_sources(sources: Sequence[Source], labels: Collection[str]) -> tuple[l
 
     names = list(max(sources, key=rank_source).table.cells)
     feature_names = [name for name in names if table_files.plain_name(name) not in label_names]
-    renamed = [replace(source, table=rename_columns(source.table, names)) for source in sources]
+    all_names = [*names, *(name for source in sources for name in source.table.cells)]
+    spellings = {table_files.plain_name(name): name for name in reversed(all_names)}
+    spelled_names = list(dict.fromkeys([*names, *spellings.values()]))
+    renamed = [replace(source, table=rename_columns(source.table, spelled_names)) for source in sources]
     kept, dropped_files = _keep_similar_sources(renamed, feature_names)
     labelled = list(filter(has_label, kept)) or kept
-    shared_names, dropped_names = _find_shared_columns(labelled, names)
+    names = list(dict.fromkeys([*names, *(name for source in labelled for name in source.table.cells)]))
+    label_columns = [name for name in names if table_files.plain_name(name) in label_names]
+    with_gaps = [name for name in names if any(name not in source.table.cells for source in labelled)]
+    fillable = _choose_fillable(with_gaps, labelled, label_columns)
+    filled_names = [name for name in with_gaps if name in fillable]
+    dropped_names = [name for name in with_gaps if name not in fillable]
+    kept_names = pd.Index(names).drop(dropped_names).tolist()
 
     notes = [note for source in kept for note in _list_file_notes(source.table)]
     if dropped_files:
         notes.append(f"tables with other columns are left out: {listed(dropped_files, most=3)}")
     if dropped_names:
         notes.append(f"columns that are not in all tables are left out: {listed(dropped_names, most=5)}")
-    return [replace(source, table=select_columns(source.table, shared_names)) for source in kept], notes
+    if filled_names:
+        notes.append(f"columns that some tables lack have missing values there: {listed(filled_names, most=5)}")
+    return [replace(source, table=select_columns(source.table, kept_names)) for source in kept], notes
 
 
 def _keep_similar_sources(sources: Sequence[Source], feature_names: list[str]) -> tuple[list[Source], list[str]]:
@@ -183,11 +197,26 @@ def _keep_similar_sources(sources: Sequence[Source], feature_names: list[str]) -
     return kept, dropped_files
 
 
-def _find_shared_columns(sources: Sequence[Source], names: list[str]) -> tuple[list[str], list[str]]:
-    """Return those of the ``names`` that every table has, and the names of all other columns of the tables."""
-    shared_names = [name for name in names if all(name in source.table.cells for source in sources)]
-    all_names = dict.fromkeys(name for source in sources for name in source.table.cells)
-    return shared_names, [name for name in all_names if name not in shared_names]
+def _choose_fillable(names: Sequence[str], sources: Sequence[Source], labels: Sequence[str]) -> set[str]:
+    """Return those of these columns that are worth their gaps: at least half of the rows have them, and so do some
+    test rows. Whether a row has one must not give its class away, as it does where each file holds another class."""
+    if not names:
+        return set()
+    row_count_S = np.array([len(source.table.cells) for source in sources])
+    has_tests_S = np.array(["test" in list_row_parts(source.table, source.part) for source in sources])
+    label_cells = [select_columns(source.table, labels).cells.apply(write_cells) for source in sources]
+    classes_S = [set(cells.itertuples(index=False, name=None)) for cells in label_cells]
+    are_classes = 0 < len(set().union(*classes_S)) <= FEW
+
+    @cache
+    def is_fillable(having: tuple[bool, ...]) -> bool:
+        has_column_S = np.array(having)
+        is_common = 2 * row_count_S[has_column_S].sum() >= row_count_S.sum()
+        is_tested = has_tests_S[has_column_S].any() or not has_tests_S.any()
+        with_it, without_it = (set().union(*compress(classes_S, chosen)) for chosen in (has_column_S, ~has_column_S))
+        return bool(is_common and is_tested) and not (are_classes and with_it.isdisjoint(without_it))
+
+    return {name for name in names if is_fillable(tuple(name in source.table.cells for source in sources))}
 
 
 def _list_file_notes(table: Table) -> list[str]:

@@ -11,6 +11,7 @@ import numpy as np
 import pandas as pd
 
 from decentralized.data.annotations.annotation_columns import OF_EACH_ANNOTATOR, find_columns
+from decentralized.data.annotations.class_names import list_missing_labels
 from decentralized.data.annotations.label_lists import are_probabilities
 from decentralized.data.core.file_search import listed
 from decentralized.data.labelling.label_targets import read_flags
@@ -32,20 +33,16 @@ AGREEING = 0.2  # Cohen's kappa of the columns of two annotators, at least
 WHOLE = re.compile(r"([+-]?\d+)(?:[.,]0*)?")  # pandas writes 1 as 1.0 where another value of the column is missing
 
 
-def read_classes(
-    labels: Sequence[str], is_minus_missing: bool = True, missing: Collection[str] = ()
-) -> tuple[list[str], list[str]]:
+def read_classes(labels: Sequence[str], missing: Collection[str] = ()) -> tuple[list[str], list[str]]:
     """Return the labels as they compare, '' where there is none, and a note on words that say so: ?, NA and NaN; among
-    whole numbers also None and -, and -1 beside 0 if ``is_minus_missing``, as in texts of Hugging Face. The user's
-    own ``missing`` words replace all these."""
+    whole numbers also None and -. The user's own ``missing`` words replace all these."""
     written_R = pd.Series(labels, dtype=object)
     if missing:
         return read_categories(written_R, set(map(spell_category, missing)), is_cased=True).tolist(), []
-    classes_R = read_categories(written_R, is_cased=True)
+    classes_R = read_categories(written_R, list_missing_labels(set(labels)), is_cased=True)
     others = {label for label in classes_R.unique() if label.lower() not in NO_NUMBER}
     if others and all(map(WHOLE.fullmatch, others)):
-        kept = others - {"-1"} if is_minus_missing and "0" in others else others
-        classes_R = classes_R.where(classes_R.isin(kept), "")
+        classes_R = classes_R.where(classes_R.isin(others), "")
     words = listed(sorted(set(written_R[classes_R == ""]) - {""}), most=5)
     note = f"the label {words} means that a sample has no label: write another word where it is a class"
     return classes_R.tolist(), [note] if words else []
@@ -58,15 +55,13 @@ def read_owners(names: Sequence[str], missing: Collection[str] = UNKNOWN) -> tup
 
 
 def normalize_labels(labels: Sequence[str]) -> list[str]:
-    """Return the labels, '' where there is none. Where all are whole numbers, 1.0 is 1, words such as NaN say that a
-    sample has no label, and so does -1 beside 0, as in texts of Hugging Face."""
+    """Return the labels, '' where there is none. Where all are whole numbers, 1.0 is 1, and words such as NaN say
+    that a sample has no label."""
     plain = [unicodedata.normalize("NFC", label).strip() for label in labels]
     numbers = {label: WHOLE.fullmatch(label) for label in set(plain) if label.lower() not in MISSING}
     if not numbers or not all(numbers.values()):
         return plain
     values = {label: str(int(found[1])) for label, found in numbers.items() if found}
-    if {"0", "-1"} <= set(values.values()):  # as Hugging Face marks a missing label
-        values = {label: "" if value == "-1" else value for label, value in values.items()}
     return [values.get(label, "") for label in plain]
 
 

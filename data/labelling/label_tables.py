@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import os
 import re
-from collections.abc import Callable, Sequence
+from collections import Counter, defaultdict
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
 
+from decentralized.data.annotations.class_names import find_abstentions
 from decentralized.data.core.file_search import displayable, listed, say_skipped
 from decentralized.data.labelling import sample_list
 from decentralized.data.labelling.file_index import FileIndex
@@ -59,7 +61,7 @@ def label_by_tables(path: Path, found: Found, kind: Kind, label_column: str | No
     found.notes += [f"labels are read from {names}{of_columns}", *notes]
     unknown = [sample.file for sample in found.samples if get_key(sample.file) not in rows]
     found.skipped += say_skipped(unknown, f"not in {names}", f"{kind.many} that are not in {names}")
-    labelled, of_labels = normalize_rows(rows)
+    labelled, of_labels = normalize_rows(rows, {get_key(sample.file): sample.part for sample in found.samples})
     found.notes += of_labels
     unlabelled = rows.keys() - labelled.keys()
     without = [sample.file for sample in found.samples if get_key(sample.file) in unlabelled]
@@ -139,15 +141,19 @@ def _rank_tables(tables: Tables, notes: list[str]) -> Tables:
     return ranked
 
 
-def normalize_rows(rows: dict[str, Sample]) -> tuple[dict[str, Sample], list[str]]:
-    """Return the rows that have a label, with labels that compare as values, and notes."""
+def normalize_rows(rows: dict[str, Sample], folder_parts: Mapping[str, str]) -> tuple[dict[str, Sample], list[str]]:
+    """Return the rows that have a label, with labels that compare as values, and notes. ``folder_parts``: the part
+    that its folder gives each file."""
     single = [stem for stem, row in rows.items() if row.findings is None]
-    written = [rows[stem].label for stem in single]
-    is_minus_missing = "-2" not in written  # a whole table may have only -1
-    classes, notes = read_classes(written, is_minus_missing)
+    classes, notes = read_classes([rows[stem].label for stem in single])
     labels = dict(zip(single, classes, strict=True))
+    counts: dict[str, Counter[str]] = defaultdict(Counter)
+    for stem in filter(labels.get, single):
+        part = sample_list.PARTS.get(rows[stem].part.lower()) or folder_parts.get(stem) or "train"
+        counts[part][labels[stem]] += 1
+    abstentions, mark_notes = find_abstentions(counts)
     normal = {stem: replace(row, label=labels.get(stem, row.label)) for stem, row in rows.items()}
-    return {stem: row for stem, row in normal.items() if row.label}, notes
+    return {stem: row for stem, row in normal.items() if row.label not in ("", *abstentions)}, notes + mark_notes
 
 
 def complete_parts(rows: dict[str, Sample], names: str, notes: list[str]) -> dict[str, Sample]:

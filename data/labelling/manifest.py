@@ -92,7 +92,7 @@ def _compare_as_values(table: Table) -> tuple[Table, list[str], list[str]]:
     """Return the table with one spelling of each label and owner, the files whose label says that there is none, which
     are left out, and notes. (An empty cell says that no label applies.)"""
     cells = table.cells
-    labels, notes = read_classes(cells["labels"].tolist(), is_minus_missing=False)
+    labels, notes = read_classes(cells["labels"].tolist())
     is_missing_R = (cells["labels"] != "") & (np.array(labels, dtype=object) == "")
     cells = cells.assign(labels=["|".join(map(spell_value, label.split("|"))) for label in labels])
     if "group" in cells:

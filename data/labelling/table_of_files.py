@@ -54,7 +54,7 @@ from decentralized.data.tables.nested_columns import unpack_cells
 from decentralized.data.tables.notation import read_categories
 from decentralized.data.tables.separated_text import SAMPLE
 from decentralized.data.tables.table_files import LINES, Table, is_table, read_table, suffix_of
-from decentralized.utils.process.notes import get_fact
+from decentralized.utils.process.notes import NoteKind, get_fact, get_kind
 
 LISTS = (".lst", ".list")  # of paths, as .txt files may be
 MOST_TABLES = 20  # among more JSON files, each describes one file
@@ -321,6 +321,7 @@ def _settle_rows(rows: FileRows, cell_R: list[str], report: TableReport) -> dict
     item_R = [key or None for key in rows.key_R]
     answers = LabelRows(report.column, cell_R, part_R, item_R, lambda row: rows.key_R[row])
     label_R, first_R, notes = settle_labels(answers, LabelRules())
+    notes = [note for note in notes if get_kind(note) != NoteKind.MARK_AS_CLASS]  # other tables have a say too
     report.notes += map(get_fact, notes)
     if not any(label_R):
         return {}

@@ -141,7 +141,7 @@ def _read_labels(cells: pd.DataFrame, labels: Sequence[str], notes: list[str]) -
     samples = list_samples(cells[labels[0]].tolist())
     if any(sample.findings for sample in samples):
         return samples
-    classes, class_notes = label_columns.read_classes([sample.label for sample in samples], is_minus_missing=False)
+    classes, class_notes = label_columns.read_classes([sample.label for sample in samples])
     if 2 * len(set(classes)) > max(len(classes), 2 * FEW):
         raise UsageError(f"the column {labels[0]!r} has too many values for classes: set another with --label_column")
     notes += class_notes

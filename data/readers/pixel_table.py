@@ -60,7 +60,7 @@ def read_pixel_tables(path: Path, options: ReadOptions) -> Arrays | None:
     if label is None:
         raise UsageError(f"imagefolder: {path} has no column 'label': set the label column with --label_column")
     written = cells[label].tolist()
-    labels, of_labels = read_classes(written, False)
+    labels, of_labels = read_classes(written)
     labels_R = np.array(labels, dtype=object)
     is_known_R = labels_R != ""
     skipped = say_skipped(source_R[~is_known_R].tolist(), "without a label", "rows without a label")

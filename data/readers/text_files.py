@@ -360,12 +360,10 @@ def _take_classes(found: Found, options: ReadOptions) -> None:
     """Give the texts labels that compare as values."""
     written = [sample.label for sample in found.samples]
     if not any(sample.findings for sample in found.samples):
-        labels, notes = label_columns.read_classes(written, is_minus_missing=False, missing=options.missing_values)
+        labels, notes = label_columns.read_classes(written, missing=options.missing_values)
         found.notes += notes
     else:
         labels = label_columns.normalize_labels(written)
-        if "-1" in written and not all(labels):
-            found.notes.append("the label -1 means that a text has no label: write a word where it is a class")
     found.samples = [replace(one, label=label) for one, label in zip(found.samples, labels, strict=True)]
     _leave_out_unlabelled(found)
 

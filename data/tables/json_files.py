@@ -6,6 +6,7 @@ import json
 from pathlib import Path
 from typing import Any
 
+from decentralized.data.tables.limits import check_column_count
 from decentralized.utils.errors import UsageError
 from decentralized.utils.files import parse_json
 
@@ -21,6 +22,7 @@ def parse_lines(file: Path, text: str) -> tuple[Records, list[int]]:
                 records.append(dict(parse_json(line, allows_nan=True)))
             except (TypeError, ValueError) as error:
                 raise UsageError(f"{file}, line {number} is not a JSON object ({error})") from error
+            check_column_count(file, len(records[-1]))
             line_numbers.append(number)
     return records, line_numbers
 

@@ -44,6 +44,8 @@ AMOUNT = re.compile(
 )
 LONGEST_AMOUNT = 60  # characters
 SIGNS = {"EUR": "€", "USD": "$", "GBP": "£"}
+MULTIPLIERS = {"k": 10**3, "m": 10**6, "mn": 10**6, "mio": 10**6, "b": 10**9, "bn": 10**9, "mrd": 10**9}
+MULTIPLIED = re.compile(rf"(?<=\d) ?({'|'.join(MULTIPLIERS)})\b\.?(?=\+?\)?$| ?(?:{CURRENCY})$)", re.IGNORECASE)
 DURATION = re.compile(r"P(\d{1,6})DT(\d\d?)H(\d\d?)M(\d\d?(?:\.\d+)?)S")  # as pandas writes one
 LAKHS = re.compile(r"\d{1,2}(,\d\d)+,\d{3}(\.\d+)?")
 PROOF = re.compile(r"^(?![+-]?[1-9]\d{0,2}\.\d{3}$).*\.", re.MULTILINE)  # a plain number whose point is a decimal one
@@ -52,6 +54,8 @@ OFFSET = re.compile(r"(:\d\d(?:[.,]\d+)?)\s*(?:z|utc|gmt|[+-]\d\d(?::?\d\d)?)$",
 WHOLE = re.compile(r"([+-]?\d{1,30})(?:[.,]0{0,2})?", re.ASCII)
 FRACTION = re.compile(r"[+-]?(?:\d{0,15}[.,]\d{1,30}(?:[eE][+-]\d\d?)?|\d[eE][+-]\d\d?)", re.ASCII)
 PROTECTED = re.compile(r"^'(?=[=+@-])")  # the apostrophe that keeps a spreadsheet from computing a cell
+LONG_YEAR = re.compile(r"(?<![+\d])\d{4}")
+CENTURY = 36_525  # days
 NEARLY = 0.9  # of the dates fit an order that is right but for slips of the pen
 WRONG_SPAN, CLEARLY = 20 * 365, 3.0  # days that are taken for years span more, and so many times the right span
 
@@ -111,10 +115,11 @@ class Amounts:
 
 
 class SplitAmount(NamedTuple):
-    """Hold the parts of a cell such as '<-1.5 kg'. ``is_bound``: it gives a limit, not the value itself."""
+    """Hold the parts of a cell such as '<-1.5 kg'. ``factor``: its sign, times its multiplier. ``is_bound``: it gives
+    a limit, not the value itself."""
 
     digits: str
-    sign: int = 1
+    factor: int = 1
     unit: str = ""
     is_bound: bool = False
 
@@ -122,11 +127,14 @@ class SplitAmount(NamedTuple):
 NO_AMOUNT = SplitAmount("x")
 
 
-def parse_amounts(column: pd.Series, separator: str = "", is_declared: bool = False) -> Amounts:
+def parse_amounts(
+    column: pd.Series, separator: str = "", is_declared: bool = False, has_multipliers: bool = False
+) -> Amounts:
     """Read a column as numbers, which may have a unit, a currency, brackets for a minus, or a bound (<0.5 is 0.5).
 
     ``separator`` is that of the column's file. ``is_declared`` says that the file stores numbers as numbers, so that
-    their points are decimal points. The cheapest way that fits the column is taken."""
+    their points are decimal points. ``has_multipliers`` says that 1.2K is 1200. The cheapest way that fits the column
+    is taken."""
     if column.dtype.kind != "O":
         values_R = column.to_numpy(np.float64)
         return _collect_plain(np.where(np.abs(values_R) > LARGEST, np.inf, values_R), [], separator)
@@ -144,18 +152,19 @@ def parse_amounts(column: pd.Series, separator: str = "", is_declared: bool = Fa
         texts = [] if is_declared else filled_D[codes_R].tolist()
         return _collect_plain(np.where(is_known_D, plain_D, np.nan)[codes_R], texts, separator)
 
-    return _parse_written_amounts(codes_R, texts_D, is_known_D, separator, is_declared)
+    pairs = zip(texts_D, is_known_D, strict=True)
+    parts = [split_amount(text, has_multipliers) if is_known else SplitAmount("") for text, is_known in pairs]
+    return _parse_written_amounts(codes_R, texts_D, parts, separator, is_declared)
 
 
 def _parse_written_amounts(
-    codes_R: np.ndarray, texts_D: np.ndarray, is_known_D: np.ndarray, separator: str, is_declared: bool
+    codes_R: np.ndarray, texts_D: np.ndarray, parts: list[SplitAmount], separator: str, is_declared: bool
 ) -> Amounts:
     """Read each distinct cell under both decimal marks, and count what the cells show of their notation.
 
     ``codes_R`` gives the distinct cell of each row."""
-    parts = [split_amount(text) if is_known_D[d] else SplitAmount("") for d, text in enumerate(texts_D)]
     digits_D = pd.Series([part.digits for part in parts], dtype=object)
-    sign_D = np.array([part.sign for part in parts], dtype=float)
+    factor_D = np.array([part.factor for part in parts], dtype=float)
     unit_D = np.array([part.unit for part in parts], dtype=object)
     is_bound_D = np.array([part.is_bound for part in parts], dtype=bool)
 
@@ -166,8 +175,8 @@ def _parse_written_amounts(
         is_doubt_D &= by_comma_D < by_point_D
     certain_D = np.fmin(by_point_D, by_comma_D)  # the value of a cell that is not in doubt: 0.345 has no thousands
     by_mark = {
-        ".": (sign_D * np.where(is_doubt_D, by_point_D, certain_D))[codes_R],
-        ",": (sign_D * np.where(is_doubt_D, by_comma_D, certain_D))[codes_R],
+        ".": (factor_D * np.where(is_doubt_D, by_point_D, certain_D))[codes_R],
+        ",": (factor_D * np.where(is_doubt_D, by_comma_D, certain_D))[codes_R],
     }
 
     count_D = np.bincount(codes_R, minlength=len(texts_D))
@@ -207,7 +216,7 @@ def _collect_plain(values_R: np.ndarray, texts: list[str], separator: str) -> Am
     return Amounts({".": values_R, ",": np.where(is_doubt_R, (1000 * values_R).round(), values_R)}, None, counts)
 
 
-def split_amount(text: str) -> SplitAmount:
+def split_amount(text: str, has_multipliers: bool = False) -> SplitAmount:
     """Split a cell into the parts of an amount. A cell that is no amount gets the digits 'x'."""
     text = unicodedata.normalize("NFKC", text).replace("\u2212", "-").replace("\u2013", "-").removeprefix("'")
     if text.lower() in TRUTH:
@@ -218,6 +227,10 @@ def split_amount(text: str) -> SplitAmount:
     if len(text) > LONGEST_AMOUNT:
         return NO_AMOUNT
 
+    multiplier = 1
+    if has_multipliers and (letters := MULTIPLIED.search(text)):
+        multiplier = MULTIPLIERS[letters[1].lower()]
+        text = text[: letters.start()] + text[letters.end() :]
     is_in_brackets = text.startswith("(") and text.endswith(")")
     match = AMOUNT.fullmatch(text[1:-1] if is_in_brackets else text)
     if match is None or (match["before"] and match["after"]):
@@ -228,7 +241,8 @@ def split_amount(text: str) -> SplitAmount:
     is_negative = is_in_brackets or "-" in (match["sign"], match["inner"], match["end"])
     is_grade = match["end"] == "-" and len(digits) == 1  # such as 2-
     is_bound = match["bound"] is not None or match["end"] == "+" or is_grade
-    return SplitAmount(digits, -1 if is_negative else 1, _spell_unit(match["before"] or match["after"]), is_bound)
+    factor = -multiplier if is_negative else multiplier
+    return SplitAmount(digits, factor, _spell_unit(match["before"] or match["after"]), is_bound)
 
 
 def _spell_unit(written: str | None) -> str:
@@ -348,6 +362,13 @@ def parse_dates(column: pd.Series) -> tuple[dict[str, np.ndarray], DateCounts]:
     counts = replace(counts, doubt=next(iter(texts_D[np.fmax.reduce(stacked) > np.fmin.reduce(stacked)]), ""))
     unread_D = np.where(is_missing_D, np.nan, np.inf)
     return {order: np.where(np.isnan(days_D), unread_D, days_D)[codes_R] for order, days_D in found.items()}, counts
+
+
+def move_into_past(days_R: np.ndarray, column: pd.Series) -> np.ndarray:
+    """Return the days [R] of some cells, a century earlier where a year of two digits would lie in the future."""
+    today = np.datetime64("today", "D").astype(np.int64)
+    has_short_year_R = ~write_cells(column).str.contains(LONG_YEAR).to_numpy(dtype=bool)
+    return np.where(has_short_year_R & (days_R >= today + 1), days_R - CENTURY, days_R)
 
 
 def split_days(days_R: np.ndarray) -> tuple[np.ndarray, np.ndarray, np.ndarray]:

@@ -55,6 +55,7 @@ from decentralized.utils.process.notes import Note, NoteKind
 MOST_ROWS = 5_000_000
 CELL_BYTES = 40  # that reading a cell takes at least: that of one digit
 BEGINNING = 2**17  # bytes of a text
+FIRST_LINES = re.compile(rb"(?:[^\n]*+\n){0,20}")  # belong to the beginning, however long they are
 SAVE = "save it in UTF-8 (in a spreadsheet: as CSV UTF-8)"
 FROM_PYTHON = "load them in Python and pass them to dl.train"
 PACKED: dict[str, Callable[..., Any]] = {".gz": gzip.open, ".xz": lzma.open}
@@ -308,8 +309,9 @@ def _content(file: Path) -> bytes:
 
 def _first_lines(data: bytes) -> bytes:
     """Whole lines from the beginning of a long text; no quotation is cut."""
-    end = BEGINNING
-    while len(data) > BEGINNING and (end := data.rfind(b"\n", 0, end)) > 0:
+    first_lines = FIRST_LINES.match(data)
+    end = length = max(BEGINNING, first_lines.end() if first_lines else 0)
+    while len(data) > length and (end := data.rfind(b"\n", 0, end)) > 0:
         if data.count(b'"', 0, end) % 2 == 0:
             half = b"\0" in data[:SAMPLE] and end % 2 == 0  # of a line break in UTF-16
             return data[: end + 1 + half]

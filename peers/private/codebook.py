@@ -173,7 +173,7 @@ def _read_end(row: Mapping[str, str], end: str, separator: str) -> float:
     number = parse_number(amount.digits, ".")
     if math.isnan(number):
         raise UsageError(f"{end} is {shortened(cell)}, which is not a number")
-    return amount.sign * number
+    return amount.factor * number
 
 
 def _split_words(row: Mapping[str, str], key: str) -> list[str]:

@@ -116,7 +116,7 @@ def _draft_row(column: Column, tables: Sequence[Table]) -> dict[str, str]:
             return row | {"kind": LEFT_OUT, "remark": guesses.EMPTY}
         margin = WIDE_MARGIN if len(values_R) <= FEW_ROWS else MARGIN
         low, high = round_range(float(values_R.min()), float(values_R.max()), margin)
-        remark = "codes? then make it a category" if column.remark else ""
+        remark = "codes? then make it a category" if guesses.is_code(column.name) else ""
         if column.absent:
             row["missing"] = _join_words(column.absent)
             remark = f"{' and '.join(column.absent)} is read as missing"

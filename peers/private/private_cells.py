@@ -144,16 +144,16 @@ def _parse_amount(text: str, separator: str, column: CodedColumn) -> tuple[float
     mark = column.mark or ("," if separator == ";" else ".")
     size = parse_number(amount.digits, mark) / divisor
     if not EITHER.fullmatch(amount.digits):
-        return amount.sign * size, ""
+        return amount.factor * size, ""
 
     # The cell is such as 1.234. The range overrules the mark if only the other reading is plausible.
     other_size = parse_number(amount.digits, OTHER[mark]) / divisor
     is_plausible, is_other_plausible = _is_plausible(size, column), _is_plausible(other_size, column)
     if is_other_plausible and not is_plausible:
-        return amount.sign * other_size, ""
+        return amount.factor * other_size, ""
     is_guess = is_other_plausible and not column.mark and (separator == ";" or "," in amount.digits)
     meaning = "fractions" if mark in amount.digits else "thousands"
-    return amount.sign * size, f"read as {meaning} because the codebook gives no notation" if is_guess else ""
+    return amount.factor * size, f"read as {meaning} because the codebook gives no notation" if is_guess else ""
 
 
 def _is_plausible(size: float, column: CodedColumn) -> bool:

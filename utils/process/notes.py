@@ -14,6 +14,7 @@ class NoteKind(enum.StrEnum):
     NO_HEADER = "no header"  # the columns of a table got numbers as their names
     NOT_READ = "not read"  # lines, sheets or weights of a table's file are not among its rows
     ONE_CLASS = "one class"  # all samples have the same class
+    MARK_AS_CLASS = "mark as class"  # a label such as -1 is a class, although it may mean no label
     UNUSED_LABELS = "unused labels"  # no training sample has some labels of a multi-label target
     DRAWN_TEST = "drawn test"  # nothing says which samples are for testing, so they are drawn
     VALIDATION_AS_TEST = "validation as test"  # no test samples are given, so the validation samples take their place

@@ -31,7 +31,7 @@ def settle_classes(targets: Sequence[Tensor], task: Task, gathered: Gathered) ->
     pairs = zip(gathered.list_splits(), torch.cat(list(targets)).tolist(), strict=True)
     for (part, c), count in Counter(pairs).items():
         counts[part or "train"][task.names[c]] = count
-    abstentions, notes = find_abstentions(counts, is_usual=False)
+    abstentions, notes = find_abstentions(counts)
     matches, spelling_notes = match_spellings(counts["train"], task.names)
     if not abstentions and not matches:
         return list(targets), task, notes

@@ -55,7 +55,7 @@ def test_a_scale_keeps_its_minus_one(tmp_path, kind, classes):
 def test_a_doubtful_mark_is_said_and_the_user_decides(tmp_path):
     three, four = np.resize([-1, 0, 1], COUNT), np.resize([-1, 0, 1, 2], COUNT)
     assert "the label -1 is a class" in said(read_rows(tmp_path, "features", label=three)[0])
-    assert read_rows(tmp_path, "features", label=four)[0].task.names == ("0", "1", "2")
+    assert read_rows(tmp_path, "features", label=four)[0].task.names == ("-1", "0", "1", "2")
     assert len(read_rows(tmp_path, "features", options={"missing_values": ("",)}, label=four)[0].task.names) == 4
     assert len(read_rows(tmp_path, "features", options={"missing_values": ("-1",)}, label=three)[0].task.names) == 2
 
