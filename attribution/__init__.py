@@ -10,5 +10,6 @@ IF, DICE and Delete are in utils/influence.py.
     adjoint.py      one step of a run backwards, for cascade and DICE
     kfac.py         the influence function through all layers of any module, with layer_gradients.py
     kronecker.py    its curvature, with column_moments.py
+    own_scores.py   what a user's method returns, as a score for each sample
     harm.py         the test of which samples harm the validation set, on arrays
 """

@@ -37,10 +37,10 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any, NamedTuple
 
-import numpy as np
 import torch
 from torch import Tensor
 
+from decentralized.attribution.own_scores import read_own_scores
 from decentralized.attribution.trajectory import Trajectory
 from decentralized.utils.config.pruning_flags import check_target
 from decentralized.utils.errors import UsageError
@@ -143,7 +143,7 @@ def load_method(name: str) -> Method:
             scores = function(trajectory, *usual.values(), **own)
         else:
             scores = function(trajectory, **{key: usual[key] for key in usual if key in parameters}, **own)
-        return check_scores(scores, trajectory.worker_of_n.cpu() >= 0, short(name), getattr(found, "is_batched", False))
+        return read_own_scores(scores, trajectory, short(name), getattr(found, "is_batched", False))
 
     if not isinstance(found, Method):
         return Method(score)
@@ -169,28 +169,6 @@ def choose_method_options(name: str, words: tuple[str, ...]) -> dict[str, Any]:
         return {}
     declared = list_method_options(load(INFLUENCE, name, "attribution method"))
     return choose_options(declared, parse_options(words), f"the scoring method {short(name)}")
-
-
-def check_scores(scores: Any, is_trained_n: Tensor, name: str, is_batched: bool) -> Tensor:
-    """Return what a user's method gave as scores, float64 and zero outside training. Raise :class:`UsageError` unless
-    it is a number for each sample, and finite for those of training."""
-    n = len(is_trained_n)
-    wanted = f"it must return {n:,} numbers, one for each entry of trajectory.worker_of_n"
-    try:
-        scores_n = scores.detach().cpu() if isinstance(scores, Tensor) else torch.from_numpy(np.array(scores, float))
-    except (TypeError, ValueError, RuntimeError):
-        scores_n = torch.zeros(())
-    if scores_n.dim() == 0 and not isinstance(scores, Tensor):
-        raise UsageError(f"the scoring method {name} returned a {type(scores).__name__}: {wanted}.")
-    if scores_n.shape[-1:] != (n,) or scores_n.dim() > 1 + is_batched:
-        raise UsageError(f"the scoring method {name} returned the shape {list(scores_n.shape)}: {wanted}.")
-    scores_n = scores_n.double().where(is_trained_n, 0.0)
-    if len(bad := (~scores_n.isfinite()).nonzero()[:, -1].unique()):
-        raise UsageError(
-            f"the scoring method {name} returned NaN or infinity for {len(bad):,} of {int(is_trained_n.sum()):,} "
-            f"training samples, first for sample {int(bad[0])}: scores must be finite."
-        )
-    return scores_n
 
 
 def has_own_test(method: str) -> bool:

@@ -18,6 +18,7 @@ from decentralized.api.module_inputs import fit_inputs
 from decentralized.api.own_ideas import name_method, name_protocol
 from decentralized.api.own_student import check_student_inputs, record_student
 from decentralized.api.user_graph import match_owners, register_graph
+from decentralized.attribution.own_scores import accept_rows
 from decentralized.communication.graph_objects import count_dimensions
 from decentralized.pruning.experiment.pruning_grid import Plan, plan_experiment, run_plan
 from decentralized.training.storage.resolve import find_pruning_folder
@@ -53,7 +54,7 @@ def experiment(
     if workers is not None and "num_workers" in flags:
         raise UsageError("workers= and num_workers= mean the same: remove one of them.")
     with enter_call(data, model, graph, *flags.values()):
-        settings = name_settings(data, model, graph, owners, {"plots": False, "num_workers": workers, **flags})
+        given, settings = name_settings(data, model, graph, owners, {"plots": False, "num_workers": workers, **flags})
         names: list[str] = []
         for method in list_values("methods", methods):
             names.append(name_method(method, tuple(names)))
@@ -61,7 +62,8 @@ def experiment(
         plan = plan_experiment(spell_keywords(settings))
         check_objects(plan)
         check_student_inputs(flags.get("model_B"), plan.cells[0].config)
-        record_path, _ = run_plan(plan, command="", is_in_process=True)
+        with accept_rows(lambda trajectory: api.name_rows(given, trajectory.job.dataset)):
+            record_path, _ = run_plan(plan, command="", is_in_process=True)
         for cell in plan.cells:
             folder = find_pruning_folder(cell.config)
             user_network.write_start(cell.config.model, folder)  # for dl.open
@@ -81,8 +83,8 @@ def list_values(keyword: str, value: Any) -> list[Any]:
     return values
 
 
-def name_settings(data: Any, model: Any, graph: Any, owners: Any, flags: dict[str, Any]) -> dict[str, Any]:
-    """Return the keywords with names in place of the objects. A keyword with several values has a list."""
+def name_settings(data: Any, model: Any, graph: Any, owners: Any, flags: dict[str, Any]) -> tuple[Any, dict[str, Any]]:
+    """Return the registered data, and the keywords with names in place of the objects. Several values are a list."""
     if "results_dir" in flags:
         flags["results_dir"] = Path(flags["results_dir"]).expanduser()
     lists = {name: list_values(name, value) for name, value in flags.items() if is_varied(name, value)}
@@ -109,7 +111,7 @@ def name_settings(data: Any, model: Any, graph: Any, owners: Any, flags: dict[st
                 name, _ = register_graph(match_owners(one_graph, api.configure_run(named)), settings["num_workers"])
             one_graph = name
         lists.setdefault("mode", []).append(one_graph)
-    return settings | lists
+    return given, settings | lists
 
 
 def is_varied(keyword: str, value: Any) -> bool:

@@ -141,9 +141,17 @@ def save_choices(given: GivenData | HeldData | None, settings: dict[str, Any]) -
     if not keywords:
         return {}
     config, data, given = read_all_rows(given, settings)
+    given = name_rows(given, data)
+    return {name: save_choice(name, settings[name], data, given, config.results_dir) for name in keywords}
+
+
+def name_rows(given: GivenData | HeldData | None, data: Dataset) -> GivenData | None:
+    """Return what the program calls the samples of a data set that has just been read, in their order."""
+    if isinstance(given, HeldData):
+        given = given.describe(ReadOptions())
     if given is not None and data.checks is not None and data.checks.place_s is not None:
         given = given.reorder(data.checks.place_s.numpy(), len(data.sources))
-    return {name: save_choice(name, settings[name], data, given, config.results_dir) for name in keywords}
+    return given
 
 
 def read_all_rows(

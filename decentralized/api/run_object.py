@@ -31,6 +31,7 @@ from decentralized.api.own_ideas import ask_for_explanation, ask_for_method, nam
 from decentralized.api.own_student import check_student_inputs, record_student
 from decentralized.api.stored_answers import check_answers
 from decentralized.api.user_network import find_kept_network, restore_network
+from decentralized.attribution.own_scores import accept_rows
 from decentralized.data.columns.column_file import read_column_file
 from decentralized.data.columns.description import LABELS
 from decentralized.networks import find_head
@@ -54,6 +55,7 @@ from decentralized.training.scoring.explain import cut_texts, explain, find_quer
 from decentralized.training.scoring.method_limits import reads_last_model
 from decentralized.training.scoring.query_scores import Queries, name_quantity, score_predictions
 from decentralized.training.scoring.reliability import find_explainer
+from decentralized.training.scoring.score_cache import find_stored_scores, list_score_settings
 from decentralized.training.scoring.stage1 import Stage1, open_finished_run, open_stage1
 from decentralized.training.storage import checkpoint
 from decentralized.training.storage.resolve import find_pruning_folder
@@ -65,6 +67,7 @@ from decentralized.utils.config.origins import remember_flags
 from decentralized.utils.config.parser import parse, read_flags
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.errors import UsageError, unknown_name
+from decentralized.utils.process.lock import UnwritableFolder
 from decentralized.utils.process.progress import say
 from decentralized.utils.registry import BASELINES, OF_OBJECT, Share, knows
 from decentralized.utils.stored import pruning_sentences, score_sentences, sentences
@@ -363,11 +366,8 @@ class Run:
         "forgetting", "random" or your own method. ``flags`` are flags of ``main_pruned.py``.
         """
         method = name_method(method)
-        is_replayed = not reads_last_model(method, flags)
         try:
-            with self._opened(ask_for_method(method, drop_other_jobs(flags)), is_replayed) as stage1:
-                scores_n = stage1.scores(method)[0].numpy()
-                ids = stage1.job.train_ids.numpy()
+            scores_n, ids = self._load_scores(method, flags)
         except CannotGoOn:
             if flags.keys() - {"quiet"} or (stored := self._read_stored_scores(method)) is None:
                 raise
@@ -390,6 +390,22 @@ class Run:
             table.index = pd.Index(queries.names, name="query")
             table.attrs = {"method": stage1.label(method), "quantity": name_quantity(stage1, method)}
         return table
+
+    def _load_scores(self, method: str, flags: dict[str, Any]) -> tuple[np.ndarray, np.ndarray]:
+        """Return the scores by sample id, and the ids of the training samples. A read-only run has only stored ones."""
+        keywords = ask_for_method(method, drop_other_jobs(flags))
+        is_replayed = not reads_last_model(method, flags)
+        with contextlib.suppress(UnwritableFolder), self._opened(keywords, is_replayed) as stage1:
+            return stage1.scores(method)[0].numpy(), stage1.job.train_ids.numpy()
+        with self._configured(keywords, is_locked=False) as config:
+            stage1 = open_stage1(config, is_replayed=False)
+            stored = find_stored_scores(stage1, list_score_settings(stage1, method))
+            if stored is None:
+                raise UsageError(
+                    f"{self.folder} cannot be written, and has no stored scores of {method} with these settings: copy "
+                    "the run to another folder."
+                )
+            return stored[0].numpy(), stage1.job.train_ids.numpy()
 
     def _read_stored_scores(self, method: str) -> pd.Series | None:
         """Return the stored scores of a method by sample id, without the run's data. None if none are sound."""
@@ -497,15 +513,15 @@ class Run:
             yield open_stage1(config, is_replayed=is_replayed)
 
     @contextlib.contextmanager
-    def _configured(self, flags: dict[str, Any]) -> Iterator[PruningConfig]:
+    def _configured(self, flags: dict[str, Any], is_locked: bool = True) -> Iterator[PruningConfig]:
         """Lock the run, and yield its configuration with these flags."""
-        with enter_call():
+        with enter_call(), accept_rows(lambda trajectory: self._data):
             words = make_arguments(register_ideas({"stage1_dir": self.stage, **flags}), PruningConfig)
             self._check_objects(data="dataset_name", model="model", protocol="protocol")
             config = parse(PruningConfig, words, "")
             remember_flags(PruningConfig, read_flags(PruningConfig, words, ""))
             check_student_inputs(flags.get("model_B"), config)
-            with lock_run_folder(find_pruning_folder(config)):
+            with lock_run_folder(find_pruning_folder(config)) if is_locked else contextlib.nullcontext():
                 if has_own_code(config):
                     restore_network(self.config["model"], self.stage)
                     check_same_code(self.stage)

@@ -32,6 +32,10 @@ UNSUPPORTED = (errno.ENOLCK, errno.ENOSYS, errno.EOPNOTSUPP, errno.EINVAL)
 OPEN = os.O_RDWR | os.O_CREAT | getattr(os, "O_NOFOLLOW", 0) | getattr(os, "O_NONBLOCK", 0)
 
 
+class UnwritableFolder(UsageError):
+    """A folder cannot be locked, because nothing can be written into it."""
+
+
 @contextlib.contextmanager
 def locked(folder: Path, other: str = "choose another --run_name") -> Iterator[None]:
     """Hold ``folder`` (made if it is not there) until the block ends; an empty one is removed again. ``other``: what
@@ -76,7 +80,7 @@ def _acquire(folder: Path, other: str) -> int | None:
         except FileNotFoundError:
             continue  # the holder before us removed the folder it left empty
         except OSError as error:
-            raise UsageError(f"cannot write {path}: {error.strerror}; choose another --results_dir.") from error
+            raise UnwritableFolder(f"cannot write {path}: {error.strerror}; choose another --results_dir.") from error
         if not stat.S_ISREG(os.fstat(descriptor).st_mode):
             os.close(descriptor)
             raise UsageError(f"{path} is not a regular file: delete it, or choose another --results_dir.")
