@@ -2,7 +2,8 @@
 
 The digest must stay when other rows change, and when the same table is saved in another format or read with other
 flags. So it is made of values instead of their spelling, and the order of the columns does not count. Columns that the
-user leaves out are included. Labels, owners and identifiers are not: they get corrected and renumbered.
+user leaves out are included. Labels, owners and identifiers are not: they get corrected and renumbered. Neither are
+constant columns, which tell no rows apart.
 
 Legend: R rows, D distinct cells.
 """
@@ -10,6 +11,8 @@ Legend: R rows, D distinct cells.
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
+from functools import cached_property
 
 import numpy as np
 import pandas as pd
@@ -29,28 +32,64 @@ from decentralized.utils.random import hash64
 NAMING = (guesses.IDENTIFIER, guesses.ROW_NUMBER)
 
 
-def digest_rows(tables: Sequence[Table], columns: Sequence[Column], values: Values) -> np.ndarray:
-    """Return a different digest for each row of the tables: int64 [R]. ``values``: of columns that are read already."""
+@dataclass(frozen=True)
+class RowContent:
+    """Hold the columns that have no role, as they would be read if the user had left none out, and their values [R]."""
+
+    columns: dict[str, Column]
+    values: Values
+
+    @cached_property
+    def varying(self) -> Values:
+        """Return the values of the columns that are not constant."""
+        return {name: values_R for name, values_R in self.values.items() if len(pd.unique(values_R)) > 1}
+
+    @cached_property
+    def describing(self) -> Values:
+        """Return the values of the varying columns that do more than name or count the rows."""
+        return {
+            name: values_R
+            for name, values_R in self.varying.items()
+            if self.columns[name].remark not in NAMING and not is_counter(values_R)
+        }
+
+
+def read_content(tables: Sequence[Table], columns: Sequence[Column], values: Values) -> RowContent:
+    """Return what the rows of the tables hold. ``values``: of columns that are read already."""
+    guessed = {}
+    all_values = {}
+    for column in columns:
+        if column.kind not in (*FEATURES, LEFT_OUT):
+            continue
+        name = column.name
+        guessed[name] = guess_again(tables, column) if column.kind == LEFT_OUT else column
+        all_values[name] = values[name] if name in values else read_column_values(tables, guessed[name])
+    return RowContent(guessed, all_values)
+
+
+def digest_rows(
+    tables: Sequence[Table], columns: Sequence[Column], content: RowContent
+) -> tuple[np.ndarray, np.ndarray]:
+    """Return a different digest for each row of the tables, and one that equal rows share: int64 [R] each."""
     count = sum(len(table.cells) for table in tables)
     content_R = np.zeros(count, np.int64)
     identity_R = np.zeros(count, np.int64)
     label_R = np.zeros(count, np.int64)
+    for name, values_R in content.varying.items():
+        if name in content.describing:
+            content_R += digest_cells(name, values_R)
+        else:
+            identity_R += digest_cells(name, values_R)
     for column in columns:
         if column.kind in LABELS:
             label_R += digest_cells("", read_as_categories(tables, column))
-        elif column.kind in (*FEATURES, LEFT_OUT):
-            guessed = guess_again(tables, column) if column.kind == LEFT_OUT else column
-            values_R = values[column.name] if column.name in values else read_column_values(tables, guessed)
-            if guessed.remark in NAMING or is_counter(values_R):
-                identity_R += digest_cells(column.name, values_R)
-            else:
-                content_R += digest_cells(column.name, values_R)
 
-    # Equal rows are normal in a table. If they shared a digest, the test set would hold only unseen combinations.
+    # Rows may be equal by chance. If these shared a digest, the test set would hold only unseen combinations.
+    digest_R = content_R
     for further_R in (identity_R, label_R):
-        is_equal_R = pd.Series(content_R).duplicated(keep=False).to_numpy()
-        content_R = np.where(is_equal_R, mix_digests(content_R, further_R), content_R)
-    return separate_equal(content_R)
+        is_equal_R = pd.Series(digest_R).duplicated(keep=False).to_numpy()
+        digest_R = np.where(is_equal_R, mix_digests(digest_R, further_R), digest_R)
+    return separate_equal(digest_R), content_R
 
 
 def digest_groups(name_R: np.ndarray, digest_R: np.ndarray) -> np.ndarray:

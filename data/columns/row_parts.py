@@ -5,18 +5,20 @@ Legend: R rows, n training rows, m test rows, G owners.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
-from dataclasses import dataclass
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from dataclasses import dataclass, field
 
 import numpy as np
 import pandas as pd
 import torch
 from torch import Tensor
 
-from decentralized.data.columns.description import LABELS, Column
+from decentralized.data.columns.description import FEATURES, LABELS, LEFT_OUT, Column
 from decentralized.data.columns.encoding import Values, spell_absent
-from decentralized.data.columns.leaks import count_shared, number_groups
-from decentralized.data.columns.row_digests import digest_groups, digest_rows, read_as_categories
+from decentralized.data.columns.leaks import LABEL_COPY, LabelMatch, match_classes, match_targets
+from decentralized.data.columns.persons import PERSON, count_shared, number_groups
+from decentralized.data.columns.related_rows import relate_rows
+from decentralized.data.columns.row_digests import RowContent, read_content
 from decentralized.data.columns.row_sources import Source, join_cells
 from decentralized.data.columns.targets import encode_targets, match_held_out_classes, read_labels
 from decentralized.data.core import holdout
@@ -39,7 +41,8 @@ NOBODY = "unknown"  # the owner of rows that name none
 class LabelledRows:
     """The rows that have a label. ``kept_R``: their places among the rows of all tables; ``label``: the names of the
     columns to predict; ``part_R``: train, val or test; ``group_R``: which stay together; ``digest_R``: what they are
-    drawn by."""
+    drawn by, which copies share. ``person_columns``: the guessed features that name persons. ``label_matches``: how
+    well each other guessed feature matches the labels of the training rows."""
 
     kept_R: np.ndarray
     source_R: np.ndarray
@@ -54,8 +57,10 @@ class LabelledRows:
     skipped: tuple[str, ...]
     notes: list[str]
     digest_R: np.ndarray
-    group_name_R: np.ndarray | None = None  # '' where a row names no group
+    group_name_R: np.ndarray | None = None  # of the group or the person; '' where a row names none
     has_given_test: bool = False
+    person_columns: tuple[str, ...] = ()
+    label_matches: dict[str, LabelMatch] = field(default_factory=dict)
 
     def get_training_digests(self) -> Tensor:
         """Return the digests of the training and validation rows, for ``Arrays.digest_n``."""
@@ -63,12 +68,18 @@ class LabelledRows:
 
 
 def label_rows(
-    sources: Sequence[Source], columns: Sequence[Column], group: str | None, where: str, values: Values | None = None
+    sources: Sequence[Source],
+    columns: Sequence[Column],
+    group: str | None,
+    where: str,
+    stated: Collection[str],
+    values: Values | None = None,
 ) -> LabelledRows:
     """Keep the rows that have a label, and give each its target, its part (train, val or test), group and owner.
 
     ``group`` is the column of the groups, which may be the owner column. ``where`` names the tables in errors.
-    ``values`` holds the columns that are already read. Raise UsageError if too few rows remain for training."""
+    ``stated`` names the columns whose kind the user has given. ``values`` holds the columns that are already read.
+    Raise UsageError if too few rows remain for training."""
     tables = [source.table for source in sources]
     label_columns = [column for column in columns if column.kind in LABELS]
     label = ", ".join(column.name for column in label_columns)
@@ -83,17 +94,7 @@ def label_rows(
         raise UsageError(f"table: {where} has {len(kept_R)} rows with {needed} in the column {label!r}: add more")
     labels_R = labels_R[kept_R]
 
-    # 2. Find the rows that must stay together, and the digests by which rows are drawn.
-    digest_R = digest_rows(tables, columns, values or {})[kept_R]
-    group_column = next((column for column in columns if column.name == group), None)
-    group_name_R = None
-    group_R = None
-    if group_column is not None:
-        group_name_R = read_as_categories(tables, group_column)[kept_R]
-        group_R = number_groups(group_name_R)
-        digest_R = digest_groups(group_name_R, digest_R)
-
-    # 3. Split the rows as the tables say. Draw test rows if they name none.
+    # 2. Split the rows as the tables say.
     is_from_data_frame = sources[0].names is not None
     # Classes that a program passes as strings are sorted as Python sorts strings, with "10" before "9".
     is_in_text_order = is_from_data_frame and tables[0].types.get(label) == "text"
@@ -103,6 +104,15 @@ def label_rows(
     if label_columns[0].kind == "classes":
         labels_R, spelling_notes = match_held_out_classes(labels_R, part_R)
         notes += spelling_notes
+
+    # 3. Find the rows that must stay together. Draw test rows if the tables name none.
+    content = read_content(tables, columns, values or {})
+    features = [column.name for column in columns if column.kind in FEATURES]
+    stated_features = [name for name in features if name in stated]
+    class_R = pd.factorize(labels_R)[0] if label_columns[0].kind == "classes" else None
+    related = relate_rows(tables, columns, content, kept_R, part_R, class_R, group, stated_features)
+    digest_R, group_R = related.digest_R, related.group_R
+    notes += related.notes
     has_given_test = "test" in part_R
     if not has_given_test:
         targets_R, task, _ = encode_targets(labels_R, label_columns, part_R != "test", is_in_text_order)
@@ -110,13 +120,20 @@ def label_rows(
         part_R, draw_note = draw_test_rows(part_R, strata_R, group_R, digest_R)
         notes.append(draw_note)
     is_test_R = part_R == "test"
-    if group_column is not None and group_R is not None and (shared := count_shared(group_R, is_test_R)):
-        fact = f"{shared:,} test rows have the same {group_column.name} as a training row"
+    if related.name_R is not None and (shared := count_shared(number_groups(related.name_R), is_test_R)):
+        fact = f"{shared:,} test rows have the same {related.column} as a training row"
         notes.append(Note(f"{fact}: results may be too good", NoteKind.SHARED_GROUPS))
 
     # 4. Encode the targets and number the owners, both by the training rows.
     targets_R, task, target_notes = encode_targets(labels_R, label_columns, ~is_test_R, is_in_text_order)
     owners, test_owners, owner_notes = _find_owners(tables, columns, kept_R, is_test_R)
+
+    # 5. Say which guessed features may be no inputs.
+    guessed = [name for name in features if name not in stated]
+    person_columns = tuple(name for name in guessed if name in related.person_columns)
+    other_names = [name for name in guessed if name not in person_columns]
+    is_train_R = part_R == "train"  # a copy of cheap labels differs from the checked ones of held-out rows
+    label_matches = _match_labels(content, other_names, kept_R[is_train_R], labels_R[is_train_R], task)
     return LabelledRows(
         kept_R=kept_R,
         source_R=source_R[kept_R],
@@ -126,14 +143,47 @@ def label_rows(
         task=task,
         part_R=part_R,
         group_R=group_R,
-        group_name_R=group_name_R,
+        group_name_R=related.name_R,
         owners=owners,
         test_owners=test_owners,
         skipped=skipped,
         notes=[*target_notes, *owner_notes, *notes],
         digest_R=digest_R,
         has_given_test=has_given_test,
+        person_columns=person_columns,
+        label_matches=label_matches,
     )
+
+
+def _match_labels(
+    content: RowContent, names: Sequence[str], row_n: np.ndarray, labels_n: np.ndarray, task: Task
+) -> dict[str, LabelMatch]:
+    """Count how well each of these columns matches the labels of some rows."""
+    if task.kind == "regression":
+        return {name: match_targets(content.values[name][row_n], labels_n) for name in names}
+    if task.one_class:
+        class_n = pd.factorize(labels_n)[0]
+        return {name: match_classes(content.values[name][row_n], class_n) for name in names}
+    return {}
+
+
+def leave_out_persons(columns: Sequence[Column], rows: LabelledRows) -> list[Column]:
+    """Return the columns without the guessed features that name persons."""
+    return leave_out_columns(columns, rows.person_columns, PERSON)
+
+
+def leave_out_label_copies(columns: Sequence[Column], matches: Mapping[str, LabelMatch]) -> list[Column]:
+    """Return the columns without the copies of the label, unless these are all that a model could learn from."""
+    remaining = leave_out_columns(columns, [name for name, match in matches.items() if match.is_copy], LABEL_COPY)
+    return remaining if any(column.kind in FEATURES for column in remaining) else list(columns)
+
+
+def leave_out_columns(columns: Sequence[Column], names: Collection[str], remark: str) -> list[Column]:
+    """Return the columns, of which the features with these names are left out for a reason."""
+    return [
+        Column(column.name, LEFT_OUT, remark=remark) if column.kind in FEATURES and column.name in names else column
+        for column in columns
+    ]
 
 
 def _find_owners(

@@ -25,9 +25,16 @@ from decentralized.data.columns.cell_counts import FEW, add_summaries, summarize
 from decentralized.data.columns.column_file import collect_choices, request_features, tabulate_column
 from decentralized.data.columns.description import FEATURES, LABELS, LEFT_OUT, Choice, Column, read_column
 from decentralized.data.columns.encoding import Values
-from decentralized.data.columns.leaks import say_given_away, suggest_group
+from decentralized.data.columns.leaks import LABEL_COPY, say_given_away
 from decentralized.data.columns.misleading_values import add_missing_codes, is_constant
-from decentralized.data.columns.row_parts import LabelledRows, check_split, label_rows
+from decentralized.data.columns.persons import PERSON
+from decentralized.data.columns.row_parts import (
+    LabelledRows,
+    check_split,
+    label_rows,
+    leave_out_label_copies,
+    leave_out_persons,
+)
 from decentralized.data.columns.row_sources import Source, join_cells, prepare_sources, read_sources, rename_columns
 from decentralized.data.columns.targets import read_labels
 from decentralized.data.core.arrays import Arrays, ReadOptions
@@ -46,7 +53,6 @@ from decentralized.data.tables.nested_columns import (
     unpack_cells,
     unpack_known_vectors,
 )
-from decentralized.data.tables.notation import read_categories
 from decentralized.data.tables.shared_mark import write_plainly
 from decentralized.data.tables.table_files import Table, plain_name, read_table
 from decentralized.utils.errors import UsageError
@@ -56,6 +62,8 @@ NOT_KNOWN = "not known to the model"
 WHY_LEFT_OUT = {
     guesses.ONE_VALUE: "with one value", guesses.EMPTY: "that are almost empty",
     guesses.IDENTIFIER: "that look like identifiers", guesses.ROW_NUMBER: "that count the rows",
+    PERSON: "that seem to name persons (--category_columns keeps them)",
+    LABEL_COPY: "that copy the label (--category_columns or --columns keeps them)",
     NOT_KNOWN: "that the model does not know",
     guesses.OWNER_NAME: "that are constant at each owner (--category_columns or --columns keeps them)",
     guesses.OF_TYPES[NESTED]: "of objects, of lists of names, or of lists that are cut or differ in length",
@@ -96,7 +104,9 @@ def make_samples(
 
     # 2. Read the cells, keep the rows with a label, and split them.
     all_values, cell_notes = _read_feature_values(tables, columns)
-    rows = label_rows(sources, columns, group=roles.group, where=where, values=all_values)
+    stated = {name for name, choice in choices.items() if choice.kind} | known_columns.keys()
+    rows = label_rows(sources, columns, group=roles.group, where=where, stated=stated, values=all_values)
+    columns = leave_out_persons(columns, rows)
     is_test_R = rows.part_R == "test"
 
     # 3. Fit the features to the training rows, and encode all rows.
@@ -104,6 +114,7 @@ def make_samples(
     columns, fit_notes = fit_features(columns, values, ~is_test_R, known_columns)
     if not known_columns:
         columns = _leave_out_owner_names(columns, choices, values, rows)
+    columns = leave_out_label_copies(columns, rows.label_matches)
     features = order_features(columns, known_columns)
     left_out_notes = say_left_out(columns)
     if not features:
@@ -121,7 +132,7 @@ def make_samples(
         *left_out_notes,
         *fit_notes,
         *rows.notes,
-        *say_leaks(tables, columns, values, rows),
+        *say_leaks(values, rows),
     )
     arrays = _split_samples(
         inputs_R1F,
@@ -231,22 +242,15 @@ def _split_samples(
     )
 
 
-def say_leaks(tables: Sequence[Table], columns: Sequence[Column], values: Values, rows: LabelledRows) -> list[str]:
-    """Say which columns give the label away, and which seems to name persons that are on both sides."""
+def say_leaks(values: Values, rows: LabelledRows) -> list[str]:
+    """Say which inputs give the label away."""
     kind = rows.task.kind
     notes = [] if kind == "multilabel" else say_given_away(values, rows.label, rows.labels_R, kind == "regression")
     if not notes and kind == "classification":  # a copy of cheap labels differs from the label in the checked rows
         is_train_R = rows.part_R == "train"
         train_values = {name: values_R[is_train_R] for name, values_R in values.items()}
         notes = say_given_away(train_values, rows.label, rows.labels_R[is_train_R], is_value=False)
-    if rows.group_R is not None:
-        return notes
-    persons = [one for one in columns if one.remark == guesses.IDENTIFIER]
-    candidates = {one.name: read_categories(join_cells(tables, one).iloc[rows.kept_R]).to_numpy() for one in persons}
-    candidates |= {name: one for name, one in values.items() if one.dtype == object or not np.nansum(one % 1)}
-    with_units = {one.name for one in columns if one.unit}
-    candidates = {name: cells_R for name, cells_R in candidates.items() if name not in with_units}
-    return notes + suggest_group(candidates, values, rows.part_R == "test")
+    return notes
 
 
 def match_known(names: Sequence[str], records: Sequence[Mapping[str, Any]]) -> dict[str, Column]:

@@ -19,8 +19,11 @@ from decentralized.data.columns import encoding, guesses
 from decentralized.data.columns.column_file import tabulate_column
 from decentralized.data.columns.description import FEATURES, LABELS, LEFT_OUT, Column
 from decentralized.data.columns.encoding import Values
+from decentralized.data.columns.leaks import LabelMatch
 from decentralized.data.columns.misleading_values import is_constant
+from decentralized.data.columns.persons import PERSON
 from decentralized.data.columns.quantiles import search_scale
+from decentralized.data.columns.row_parts import leave_out_label_copies
 from decentralized.data.columns.row_sources import join_cells
 from decentralized.data.core.arrays import Arrays
 from decentralized.data.core.file_search import listed
@@ -33,7 +36,7 @@ from decentralized.peers.exchange.pools import Disagreement, Pool
 from decentralized.utils.errors import show_text
 
 OFTEN = 5  # rows, or groups of --group_column, in which an owner has a category before it names it to the others
-NAMING = (guesses.IDENTIFIER, guesses.ROW_NUMBER)
+NAMING = (guesses.IDENTIFIER, guesses.ROW_NUMBER, PERSON)
 NEW_TEAM = "make a new team file with"
 
 
@@ -51,10 +54,12 @@ class Heading:
 
 @dataclass(frozen=True)
 class Headings:
-    """List the columns of an owner that may become features, and name its label."""
+    """List the columns of an owner that may become features, and name its label. ``label_copies``: the plain names
+    of the columns that match its labels one to one."""
 
     label: str
     columns: list[Heading]
+    label_copies: list[str] | None = None
 
 
 @dataclass(frozen=True)
@@ -73,6 +78,7 @@ def agree_on_columns(parts: Sequence[OwnSamples], pool: Pool) -> list[Arrays]:
     headings_by_column = group_headings(headings)
     kinds = (agree_on_kind(of_owners, pool) for of_owners in headings_by_column)
     columns = count_jointly((settle_codes(column, tables) for column in kinds), pool)
+    columns = leave_out_label_copies(columns, match_labels_jointly(columns, headings, tables, pool))
     common_notes = [note for of_owners in headings_by_column for note in say_lost_column(of_owners, pool)]
 
     features = [column for column in columns if column.kind in FEATURES]
@@ -88,6 +94,21 @@ def agree_on_columns(parts: Sequence[OwnSamples], pool: Pool) -> list[Arrays]:
         encode_own_table(part.arrays, tables[h], values[h], columns, label, [*notes[h], *slips[h], *common_notes])
         for h, part in enumerate(parts)
     ]
+
+
+def match_labels_jointly(
+    columns: Sequence[Column], headings: Mapping[int, Headings], tables: Sequence[OwnTable], pool: Pool
+) -> dict[str, LabelMatch]:
+    """Count in the rows of all owners how well those columns match the labels that do so at any one of them."""
+    suspects = {name for one in headings.values() for name in one.label_copies or ()}
+    own_matches = [{plain_name(name): match for name, match in one.rows.label_matches.items()} for one in tables]
+
+    def add_matches(name: str) -> Counting[LabelMatch]:
+        total = yield [matches.get(plain_name(name), LabelMatch()) for matches in own_matches]
+        return LabelMatch(*total.tolist())
+
+    names = [column.name for column in columns if column.kind in FEATURES and plain_name(column.name) in suspects]
+    return dict(zip(names, count_jointly(map(add_matches, names), pool), strict=True))
 
 
 def group_headings(headings: Mapping[int, Headings]) -> list[dict[int, Heading]]:
@@ -131,11 +152,12 @@ def fit_features(
 def list_headings(table: OwnTable) -> Headings:
     """Return what an owner tells the others of its columns. Those that flags leave out are not named."""
     named = [one for one in table.columns if one.kind in FEATURES or one.remark in (guesses.EMPTY, *NAMING)]
+    label_copies = [plain_name(name) for name, match in table.rows.label_matches.items() if match.is_close]
     return Headings(table.rows.label, [
         Heading(one.name, one.remark if one.kind == LEFT_OUT else one.kind, one.mark, one.unit, one.order,
                 None if one.absent is None else list(one.absent))
         for one in named
-    ])  # fmt: skip
+    ], label_copies)  # fmt: skip
 
 
 def agree_on_kind(headings: Mapping[int, Heading], pool: Pool) -> Column:
@@ -208,13 +230,17 @@ def read_own_values(table: OwnTable, features: Sequence[Column]) -> tuple[Values
 
 def list_categories(table: OwnTable, values: Values, features: Sequence[Column]) -> Categories:
     """Return the categories that an owner names to the others: those that enough of its training rows have, or enough
-    persons where groups say who they are."""
+    persons where groups say who they are. A value that only one recognized person has may be that person's name."""
     categories = {}
     for column in features:
         if column.kind != "category":
             continue
         cells = pd.DataFrame({"category": values[column.name], "person": table.person_R}).iloc[table.fitted_rows]
         counts = cells.drop_duplicates()["category"].value_counts()
+        if table.rows.group_name_R is not None and plain_name(column.name) not in table.stated:
+            cells = cells.assign(person=table.rows.group_name_R[table.fitted_rows])
+            person_counts = cells.groupby("category")["person"].nunique()
+            counts = counts[person_counts.reindex(counts.index) > 1]
         frequent = counts[(counts >= OFTEN) & (counts.index != "")]
         categories[column.name] = sorted(frequent.index[:encoding.MOST_CATEGORIES])
     return Categories(categories)
@@ -269,11 +295,11 @@ def encode_own_table(
         common = own if own.kind in LABELS else agreed.get(plain_name(own.name), own)
         absent = common.absent if common.kind == "number" else own.absent
         described.append(replace(own, kind=common.kind, values=common.values, remark=common.remark, absent=absent))
-    notes = [*notes, *say_left_out(columns), *say_rare(values, features, table.has_persons)]
+    notes = [*notes, *say_left_out(columns), *say_rare(values, features, table)]
     own_words = {word for column in table.columns for word in column.absent or ()}
     if codes := {word for one in features if one.kind == "number" for word in one.absent or ()} - own_words:
         notes.append(f"other owners' codes are read as missing values here too: {show_text(', '.join(sorted(codes)))}")
-    notes += say_leaks(table.tables, described, values, table.rows)
+    notes += say_leaks(values, table.rows)
     reading = {"kind": "table", "columns": [one.record() for one in features], "label": label, "is_robust": True}
     return replace(
         arrays,
@@ -285,15 +311,15 @@ def encode_own_table(
     )
 
 
-def say_rare(values: Values, features: Sequence[Column], has_persons: bool) -> list[str]:
+def say_rare(values: Values, features: Sequence[Column], table: OwnTable) -> list[str]:
     """Say in which columns some own categories have no feature."""
     rare = [one.name for one in features if one.kind == "category" and not set(values[one.name]) <= {*one.values, ""}]
     if not rare:
         return []
-    return [
-        f"categories that no owner has {describe_often(has_persons)} get no feature, in the columns "
-        f"{listed(rare, most=5)}"
-    ]
+    often = describe_often(table.has_persons)
+    if table.rows.group_name_R is not None and not table.has_persons:
+        often += " and for several persons"
+    return [f"categories that no owner has {often} get no feature, in the columns {listed(rare, most=5)}"]
 
 
 def describe_often(has_persons: bool) -> str:

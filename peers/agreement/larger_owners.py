@@ -12,6 +12,7 @@ from dataclasses import dataclass, replace
 from decentralized.data.columns import guesses
 from decentralized.data.columns.cell_counts import SHORT, add_summaries, summarize_table
 from decentralized.data.columns.description import FEATURES
+from decentralized.data.columns.persons import PERSON
 from decentralized.data.tables.table_files import plain_name
 from decentralized.peers.agreement.common_columns import list_headings
 from decentralized.peers.agreement.own_samples import OwnSamples, OwnTable, read_own_samples
@@ -78,7 +79,7 @@ def choose_column_kinds(table: OwnTable, larger: Sequence[Guesses]) -> dict[str,
     for heading in list_headings(table).columns:
         their_kinds = (one.column_kinds.get(plain_name(heading.name), guesses.EMPTY) for one in larger)
         kind = find_common(kind for kind in their_kinds if kind != guesses.EMPTY)
-        if kind not in FEATURES or heading.kind in (kind, guesses.EMPTY):
+        if kind not in FEATURES or heading.kind in (kind, guesses.EMPTY, PERSON):
             continue
         counts = summary[heading.name]
         readable = {"number": counts.numbers, "date": counts.dates.dates, "time": counts.hours}

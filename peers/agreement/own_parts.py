@@ -46,8 +46,9 @@ def divide_samples(
     if not any(get_kind(note) == NoteKind.DRAWN_TEST for note in arrays.notes):
         return arrays, np.arange(n + m)
 
-    unit_s = np.arange(n + m) if group_s is None else group_s  # the samples of a unit stay on one side
-    if digest_s is None:
+    if digest_s is not None:
+        unit_s = digest_s  # the samples of a unit stay on one side, and so do the rows that share a digest
+    else:
         assert arrays.digest_n is not None
         digest_s = np.concatenate([arrays.digest_n.numpy(), digest_samples(arrays.test_inputs_m)])
         unit_s = number_copies(arrays)

@@ -20,7 +20,7 @@ from torch import Tensor
 from decentralized.data.checked.checked_reading import choose_table_options, read_with_checks
 from decentralized.data.columns.column_file import request_features
 from decentralized.data.columns.description import Column
-from decentralized.data.columns.row_parts import LabelledRows, label_rows
+from decentralized.data.columns.row_parts import LabelledRows, label_rows, leave_out_persons
 from decentralized.data.columns.row_sources import prepare_sources, read_sources
 from decentralized.data.core.arrays import Arrays, ReadOptions
 from decentralized.data.core.file_search import listed
@@ -246,11 +246,12 @@ def _read_rows(path: Path, options: ReadOptions, column_kinds: Mapping[str, str]
     options = replace(options, ignore_columns=roles.ignored)  # the team may ignore columns that this owner lacks
 
     choices = choose_columns(sources, roles, options, str(path))
-    stated = frozenset(plain_name(name) for name, choice in choices.items() if choice.kind)
+    stated_names = [name for name, choice in choices.items() if choice.kind]
     for name, kind in (column_kinds or {}).items():
         choices[name] = replace(choices[name], kind=kind)
     columns, of_guesses = describe_tables(tables, options, choices, {})
-    rows = label_rows(sources, columns, roles.group, str(path))
+    rows = label_rows(sources, columns, roles.group, str(path), stated_names)
+    columns = leave_out_persons(columns, rows)  # before anything is sent
     if rows.task.kind == "multilabel":
         rows = keep_all_findings(rows)
 
@@ -272,7 +273,8 @@ def _read_rows(path: Path, options: ReadOptions, column_kinds: Mapping[str, str]
         group_n=None if rows.group_R is None else torch.from_numpy(rows.group_R[row_n]),
         test_group_m=None if rows.group_R is None else torch.from_numpy(rows.group_R[row_m]),
     )
-    has_persons = rows.group_R is not None
+    has_persons = roles.group is not None
+    stated = frozenset(map(plain_name, stated_names))
     table = OwnTable(tables, columns, rows, row_n, row_m, fitted_rows=row_n, has_persons=has_persons, stated=stated)
     return arrays, table
 

@@ -147,7 +147,7 @@ def test_a_column_of_checked_labels_is_named_and_beside_a_sheet_is_no_input(read
     assert list_features(read(table, "s.csv", sheet=make_sheet(range(80)))) == ["x", "y", "z"]
 
 
-def test_a_copy_of_the_cheap_labels_is_named_although_the_checked_rows_differ(read):
+def test_a_copy_of_the_cheap_labels_is_no_input_although_the_checked_rows_differ(read):
     split = np.repeat(["val", "test", "train"], [40, 40, 120])
     table = TABLE.assign(crowd=TABLE.label, label=np.where(split == "train", TABLE.label, TRUE), split=split)
-    assert any(note.startswith("crowd alone tells label") for note in read(table, None).notes)
+    assert "crowd" not in list_features(read(table, None))

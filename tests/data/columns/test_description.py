@@ -16,7 +16,6 @@ from decentralized.data.columns.description import FEATURES, Choice
 from decentralized.data.columns.encoding import fit_column, read_values
 from decentralized.data.columns.guesses import LABEL, describe_columns
 from decentralized.data.columns.quantiles import measure_scale
-from decentralized.data.core.holdout import validation_split
 from decentralized.data.dataset_loader import load_dataset
 from decentralized.data.tables.headers import name_table
 from decentralized.data.tables.table_files import read_table
@@ -24,6 +23,7 @@ from decentralized.training import predict
 from decentralized.utils.errors import UsageError
 from tests.command import load
 from tests.data.columns.made_up import ROWS, get_features, get_kinds, has_note, make_people, read, save
+from tests.data.columns.test_persons import WHO, list_parts, make_visits
 
 QUICK = ["--epochs", "2", "--num_workers", "2", "--partition", "iid", "--no-plots", "--no-compare_alone"]
 
@@ -193,41 +193,49 @@ def test_predict_returns_the_cells_as_they_were(tmp_path, capsys):
 # ---- leaks
 
 
-def make_visits(name):
-    draw, who = np.random.default_rng(0), np.repeat(np.arange(60), 5)
-    visits = pd.DataFrame(
-        (draw.normal(size=(60, 4))[who] + draw.normal(0, 0.1, (300, 4))).round(2), columns=list("abcd")
-    )
-    return visits.assign(**{name: [f"P{k}" for k in who]}, outcome=draw.integers(0, 2, 60)[who])
-
-
-@pytest.mark.fast_cases(2)
-@pytest.mark.parametrize("name", ["patient_id", "Subject", "USUBJID", "kennung"])
-def test_persons_on_both_sides_are_named_and_can_be_kept_together(tmp_path, name):
-    visits = make_visits(name)
-    assert has_note(read(tmp_path, visits), "60 of 60 test rows", f"--group_column {name}")
-    data = load_dataset("table", tmp_path / "rows.csv", cache_dir=tmp_path / "cache", group_column=name)
-    data = load_dataset("table", tmp_path / "rows.csv", cache_dir=tmp_path / "cache", group_column=name)
-
-    def list_persons(sources):
-        return {visits[name][int(source.rpartition(" ")[2]) - 2] for source in sources}
-
-    parts = [list_persons(data.sources[i] for i in ids) for ids in validation_split(data, 0.1, seed=3)]
-    parts.append(list_persons(data.test_sources))
-    assert [len(part) for part in parts] == [43, 5, 12] and len(set.union(*parts)) == 60
-    assert data.inputs_n.shape[2] == 4 and not has_note(data, "too good")
-
-
-def test_groups_across_a_given_split_are_named(tmp_path):
-    visits = make_visits("patient").assign(split=np.resize(["train", "train", "test"], 300))
-    data = read(tmp_path, visits, group_column="patient")
-    assert has_note(data, "100 test rows have the same patient") and get_kinds(data)["split"] == "split"
+def test_groups_stay_together_also_in_the_cache_and_are_named_across_a_given_split(tmp_path):
+    visits = make_visits("city")
+    save(tmp_path / "rows.csv", visits)
+    for _ in range(2):
+        data = load_dataset("table", tmp_path / "rows.csv", cache_dir=tmp_path / "cache", group_column="city")
+    assert [len(set(WHO[rows])) for rows in list_parts(data)] == [43, 5, 12] and data.inputs_n.shape[2] == 4
+    data = read(tmp_path, visits.assign(split=np.resize(["train", "train", "test"], 300)), group_column="city")
+    assert has_note(data, "100 test rows have the same city") and get_kinds(data)["split"] == "split"
 
 
 @pytest.mark.parametrize("make_copy", [
-    lambda ill: ill * 1, lambda ill: np.where(ill, np.random.default_rng(0).choice(["A", "B", "C"], ROWS), "home"),
+    lambda ill: ill * 1, lambda ill: np.where(ill, "yes", ""), lambda ill: ill.map({True: "krank", False: "gut"})[9:],
+    lambda ill: 1 * (ill ^ (ill.index == 7)),
+], ids=["flag", "tick", "gaps", "slip"])  # fmt: skip
+def test_a_copy_of_the_label_is_no_input_and_does_not_move_the_split(tmp_path, make_copy):
+    people = make_people(300)
+    people["later"] = make_copy(people.outcome == "ill")
+    data = read(tmp_path, people)
+    assert get_kinds(data)["later"] == "left out" and has_note(data, "copy the label") and not has_note(data, "alone")
+    declared = read(tmp_path, people, category_columns=("later",))
+    assert get_kinds(declared)["later"] == "category" and declared.test_sources == data.test_sources
+
+
+def test_a_copy_of_a_regression_target_is_no_input_but_a_close_measurement_is(tmp_path):
+    cost = np.random.default_rng(0).lognormal(7, 0.5, ROWS).round(2)
+    offer = cost * np.random.default_rng(1).normal(1, 0.02, ROWS)
+    people = make_people(cost=cost, cents=100 * cost, log=np.log1p(cost).round(3), offer=offer)
+    data = read(tmp_path, people, label_column="cost")
+    assert [one["name"] for one in data.reading["columns"]] == ["age", "outcome", "offer"]
+
+
+def test_a_strong_predictor_and_the_only_input_stay(tmp_path):
+    people = make_people(300)
+    people["test"] = (people.outcome == "ill") ^ (people.index % 25 == 0)
+    assert get_kinds(read(tmp_path, people))["test"] == "number"
+    assert has_note(read(tmp_path, people[["outcome"]].assign(later=people.outcome)), "later alone tells outcome")
+
+
+@pytest.mark.parametrize("make_copy", [
+    lambda ill: 9 * ill + np.random.default_rng(0).random(ROWS),
+    lambda ill: np.where(ill, np.random.default_rng(0).choice(["A", "B", "C"], ROWS), "home"),
     lambda ill: np.where(ill, np.random.default_rng(0).random(ROWS), np.nan),
-], ids=["flag", "ward", "gaps"])  # fmt: skip
+], ids=["measurement", "ward", "gaps"])  # fmt: skip
 def test_a_column_that_gives_the_class_away_is_named(tmp_path, make_copy):
     people = make_people()
     assert has_note(
@@ -242,5 +250,5 @@ def test_a_column_that_gives_the_value_away_is_named_and_good_ones_are_not(tmp_p
     people["cost"] = (100 * people.age + draw.normal(0, 400, 600)).round(2)
     for label in ("cost", "outcome"):
         data = read(tmp_path, people, label_column=label)
-        assert not has_note(data, "alone") and not has_note(data, "--group_column")
-    assert has_note(read(tmp_path, people.assign(tax=-np.log(people.cost).round(3)), label_column="cost"), "tax alone")
+        assert not has_note(data, "alone") and data.group_n is None
+    assert has_note(read(tmp_path, people.assign(tax=-np.sqrt(people.cost).round(3)), label_column="cost"), "tax alone")

@@ -39,7 +39,7 @@ def test_a_vector_may_be_missing_or_ignored(tmp_path):
 
 @pytest.mark.parametrize("name", FILES)
 def test_other_lists_are_left_out_for_what_they_are(tmp_path, name):
-    lists = {"tags": [["a", "b"], ["c"]] * 30, "steps": [[1, 2, 3], [4, 5]] * 30, "only": [["x"], ["y"], []] * 20}
+    lists = {"tags": [["a", "b"], ["c"]] * 30, "steps": [[1, 2, 3], [4, 5]] * 30, "only": [["x"], ["y"], [], []] * 15}
     data = read(save(tmp_path / name, make_features().assign(**lists, label=LABELS)))
     assert "differ in length are left out: tags, steps" in said(data)
     assert data.reading["columns"][-1]["values"] == ["x", "y"]

@@ -1,0 +1,205 @@
+"""Columns that name persons are no inputs, and a person or a copied row is on one side of a drawn split."""
+
+import numpy as np
+import pandas as pd
+import pytest
+
+from decentralized.data.columns.column_file import format_file
+from decentralized.data.columns.person_words import is_headed_as_person, is_spelled_as_person
+from decentralized.data.core.holdout import validation_split
+from tests.data.columns.made_up import get_kinds, has_note, make_people, read
+
+SYLLABLES = [first + second for first in ("Ko", "Vu", "Zi", "Ba", "Te", "Ny") for second in "dlmnprstvx"]
+UNKNOWN_NAMES = [f"{one}a {one}ulo" for one in SYLLABLES]
+WHO = np.repeat(np.arange(60), 5)
+
+
+def make_visits(name, ids=UNKNOWN_NAMES, noise=0.1):
+    """Return five visits of each of 60 persons. With much noise, the visits of one person are not alike."""
+    draw = np.random.default_rng(0)
+    measured = draw.normal(size=(60, 4))[WHO] + draw.normal(0, noise, (300, 4))
+    visits = pd.DataFrame(measured.round(2), columns=list("abcd"))
+    return visits.assign(**{name: np.array(ids)[WHO]}, outcome=draw.integers(0, 2, 60)[WHO])
+
+
+def list_parts(data):
+    """Return the training, validation and test rows of a file, each as a sorted list."""
+    parts = [[data.sources[i] for i in ids] for ids in validation_split(data, 0.1, seed=3)]
+    return [sorted(int(source.rpartition(" ")[2]) - 2 for source in part) for part in (*parts, data.test_sources)]
+
+
+def count_divided(data, unit_R):
+    """Count the persons or originals that have rows in several parts."""
+    parts = [set(unit_R[rows]) for rows in list_parts(data)]
+    return sum(map(len, parts)) - len(set.union(*parts))
+
+
+# ---- words
+
+
+@pytest.mark.parametrize("name", [
+    "name", "Patient Name", "Nachname", "Patientenname", "prénom", "nom du patient", "Apellidos", "nazwisko", "ФИО",
+    "姓名", "이름", "doctor", "speaker", "id_paciente", "Kundennummer", "Versicherten-Nr.", "患者编号",
+])  # fmt: skip
+def test_a_header_says_that_words_are_persons(name):
+    assert is_headed_as_person(name, SYLLABLES[:8], is_text=True)
+
+
+@pytest.mark.parametrize(("name", "cells"), [
+    ("drug_name", SYLLABLES), ("Modellname", SYLLABLES), ("subject", SYLLABLES[:8]), ("patient_type", SYLLABLES),
+    ("telephone", ["yes", "none"]), ("phone", ["Pixel", "Galaxy", "Nokia", "Moto", "Xperia"]),
+    ("patient", ["in", "out"]),
+    *((name, list("0123456789")) for name in ("patients", "n_patients", "num_customers", "nombre", "doctor", "phone")),
+])  # fmt: skip
+def test_other_headers_do_not(name, cells):
+    assert not is_headed_as_person(name, cells, is_text=not cells[0].isdigit())
+
+
+@pytest.mark.parametrize("cells", [
+    ["x@y.org"], ["Anna Adler"], ["MÜLLER, Kurt", "Öz, Ayşe", "Ek, Ulf"], ["Dr. Vux", "Dr. Zim"], ["+49 170 1234567"],
+    ["(212) 555-0100"], ["0664/1234567"], ["078-05-1120"], ["王伟", "李娜", "张秀英", "刘洋", "欧阳锋"],
+    ["Ольга", "Иван", "Пётр", "Зоя", "Анна"], [f"patient {k}" for k in range(8)],
+])  # fmt: skip
+def test_cells_are_persons_under_any_header(cells):
+    assert is_spelled_as_person("x7", cells)
+
+
+@pytest.mark.parametrize(("name", "cells"), [
+    ("x7", ["New York", "San Jose", "Santa Clara", "St. Paul", "Charlotte", "Boston"]), ("x7", ["min", "max"]),
+    ("x7", ["10000 - 19999", "0 - 9999"]), ("x7", ["Mr.", "Mrs.", "Dr."]), ("brand", ["Hugo Boss", "Paul Smith"]),
+    ("x7", ["Jan", "Feb", "Mar", "Apr", "May"]), ("x7", ["北京", "上海", "广州", "深圳", "郑州"]),
+])  # fmt: skip
+def test_other_cells_are_not(name, cells):
+    assert not is_spelled_as_person(name, cells)
+
+
+# ---- persons
+
+
+@pytest.mark.fast_cases(3)
+@pytest.mark.parametrize(("name", "ids", "noise"), [
+    ("x7", UNKNOWN_NAMES, 0.1),
+    ("patient_id", range(1000, 1060), 9),
+    ("x7", [f"{one}@mail.org" for one in SYLLABLES], 9),
+    ("x7", [f"+4917012345{k:02}" for k in range(60)], 9),
+    ("USUBJID", [f"P{k}" for k in range(60)], 9),
+    ("payment_id", range(100, 6100, 100), 9),
+    ("kennung", range(60), 0.1),
+    ("kennung", np.sort(np.random.default_rng(2).choice(10**6, 60, replace=False)), 0.1),
+    ("kennung", [*range(1, 51), *range(9001, 9011)], 0.1),
+], ids=["rows", "header", "mail", "phone", "code", "id", "counted", "drawn", "two sites"])  # fmt: skip
+def test_a_person_is_no_input_and_on_one_side(tmp_path, name, ids, noise):
+    visits = make_visits(name, ids, noise).assign(admitted=WHO + 0.5, income=WHO * 7919 % 1009)
+    data = read(tmp_path, visits)
+    assert [one["name"] for one in data.reading["columns"]] == [*"abcd", "admitted", "income"]
+    assert count_divided(data, WHO) == 0 and has_note(data, f"rows with the same {name} stay on one side")
+    assert not has_note(data, "too good")
+
+
+def test_all_names_of_a_person_are_left_out_and_what_describes_one_stays(tmp_path):
+    visits = make_visits("x7").assign(
+        Vorname=np.array(SYLLABLES)[WHO % 9], x8=np.array(SYLLABLES)[WHO], x9=np.array(SYLLABLES)[WHO % 25],
+        x10=150 + WHO * 7 % 41, doctor=np.resize(SYLLABLES[:7], 300),
+    )  # fmt: skip
+    data = read(tmp_path, visits)
+    assert [one["name"] for one in data.reading["columns"]] == [*"abcd", "x9", "x10"]
+    assert count_divided(data, WHO) == 0
+
+
+def test_flags_and_further_constant_columns_do_not_move_the_persons(tmp_path):
+    visits = make_visits("x7")
+    data = read(tmp_path, visits)
+    (tmp_path / "columns.txt").write_bytes(format_file(data.description))
+    choices = {"group_column": "x7"}, {"ignore_columns": ("x7", "a", "b", "c")}, {"columns": tmp_path / "columns.txt"}
+    for flags in choices:
+        assert list_parts(read(tmp_path, visits, **flags)) == list_parts(data)
+    assert list_parts(read(tmp_path, visits.assign(**dict.fromkeys("efghijklm", 1)))) == list_parts(data)
+
+
+def test_a_declared_column_is_an_ordinary_category(tmp_path):
+    data = read(tmp_path, make_visits("name"), category_columns=("name",))
+    assert get_kinds(data)["name"] == "category" and data.group_n is None
+    assert has_note(data, "test rows have the same name as a training row")
+
+
+def test_a_given_test_set_stays_and_only_the_validation_set_is_drawn_by_person(tmp_path):
+    data = read(tmp_path, make_visits("patient").assign(split=np.resize(["train", "train", "test"], 300)))
+    train, val, test = list_parts(data)
+    assert test == list(range(2, 300, 3)) and set(WHO[train]).isdisjoint(WHO[val])
+    assert has_note(data, "100 test rows have the same patient")
+
+
+def test_a_few_second_visits_stay_with_the_first_and_hardly_move_other_rows(tmp_path):
+    people = make_people(300).assign(patient_id=range(300), weight=np.random.default_rng(1).normal(70, 9, 300))
+    again = pd.concat([people, people[:20].assign(weight=lambda rows: rows.weight + 1)])
+    data = read(tmp_path, again)
+    assert count_divided(data, again.patient_id.to_numpy()) == 0
+    assert len(set(list_parts(read(tmp_path, people))[2]) - set(list_parts(data)[2])) < 10
+
+
+@pytest.mark.parametrize("flags", [{"owner_column": "device"}, {"label_column": "device"}])
+def test_a_person_who_is_an_owner_or_a_class_is_trained_on(tmp_path, flags):
+    data = read(tmp_path, make_visits("name").assign(device=np.array(SYLLABLES)[WHO]), **flags)
+    assert len(set(WHO[list_parts(data)[0]])) == 60 and get_kinds(data)["name"] == "left out"
+
+
+def make_films(name):
+    """Return films whose budget in today's money follows from their year and a round budget."""
+    draw = np.random.default_rng(0)
+    year = draw.integers(1990, 2000, 400)
+    millions = draw.choice([1, 2, 3, 5, 8, 12, 20, 30, 50, 90, 150], 400)
+    today = (millions * 1e6 * 1.03 ** (2013 - year)).astype(int)
+    films = {"year": year, "period": year // 3, "millions": millions, name: today}
+    return pd.DataFrame(films).assign(outcome=draw.integers(0, 2, 400))
+
+
+def make_flats(name):
+    """Return flats whose area and tax follow from a count."""
+    count = np.random.default_rng(1).integers(1, 40, 300)
+    return pd.DataFrame({name: count, "area": 20.5 * count, "tax": np.sqrt(count), "outcome": WHO % 2})
+
+
+@pytest.mark.fast_cases(3)
+@pytest.mark.parametrize(("make", "name"), [
+    (make_films, "v7"), (make_flats, "rooms"), (make_visits, "city"), (make_films, "budget_2013$"),
+    (make_flats, "phone_calls"), (make_visits, "product_id"), (lambda name: make_visits(name, noise=9), "x7"),
+])  # fmt: skip
+def test_amounts_and_ordinary_categories_are_no_persons(tmp_path, make, name):
+    data = read(tmp_path, make(name))
+    assert get_kinds(data)[name] != "left out" and data.group_n is None and not has_note(data, "the same", "side")
+
+
+# ---- copies
+
+
+def make_loans(rows):
+    draw = np.random.default_rng(0)
+    loans = {name: draw.integers(0, 40, rows) for name in "abc"} | {"purpose": draw.choice(SYLLABLES[:25], rows)}
+    return pd.DataFrame(loans).assign(outcome=draw.integers(0, 2, rows))
+
+
+@pytest.mark.parametrize("original_R", [np.repeat(np.arange(100), 6), np.arange(330) % 300], ids=["all", "some"])
+def test_copied_rows_are_on_one_side_even_under_new_numbers(tmp_path, original_R):
+    data = read(tmp_path, make_loans(300).iloc[original_R].assign(id=range(len(original_R))))
+    assert count_divided(data, original_R) == 0 and has_note(data, "copies stay on the side of their original")
+    assert len(data.reading["columns"]) == 4 and abs(len(data.test_sources) / len(original_R) - 0.2) < 0.02
+
+
+def test_copies_join_the_groups_that_have_them(tmp_path):
+    visits = make_visits("patient")
+    copied = pd.concat([visits, visits[:100].assign(patient=lambda rows: rows.patient + "s")])
+    assert count_divided(read(tmp_path, copied, group_column="patient"), np.arange(400) % 300) == 0
+
+
+@pytest.mark.parametrize("encode", [pd.DataFrame, pd.get_dummies])
+def test_rows_that_are_equal_by_chance_are_drawn_one_by_one(tmp_path, encode):
+    rows = encode(pd.DataFrame(np.random.default_rng(0).choice(list("uvwxyz"), (400, 3)), columns=list("abc")))
+    data = read(tmp_path, rows.assign(outcome=np.arange(400) % 2))
+    assert count_divided(data, rows.groupby(list(rows)).ngroup().to_numpy()) > 30 and not has_note(data, "copies")
+
+
+def test_a_constant_empty_or_ignored_column_does_not_move_the_split(tmp_path):
+    loans = make_loans(120)
+    parts = list_parts(read(tmp_path, loans))
+    assert list_parts(read(tmp_path, loans.assign(year=2024, source="web", comment=np.nan))) == parts
+    assert list_parts(read(tmp_path, loans.assign(year=2024), ignore_columns=("a", "purpose", "year"))) == parts
