@@ -90,11 +90,17 @@ def relate_rows(
         digest_R = digest_groups(name_R, digest_R)
     else:  # a copy takes the digest that its original had alone
         digest_R = np.where(np.bincount(copy_R)[copy_R] > 1, content_R, digest_R)
-    if copy_count := len(kept_R) - len(original_k):
-        notes.append(f"copies stay on the side of their original in a drawn split: {count_noun(copy_count, 'row')}")
+    notes += say_copied_rows(len(kept_R) - len(original_k))
     is_all_given = {"val", "test"} <= set(part_R)
     digest_R = share_digests(digest_R, links)
     return RelatedRows(digest_R, group_R, name_R, column, persons.columns, [] if is_all_given else notes)
+
+
+def say_copied_rows(count: int) -> list[str]:
+    """Say that so many copies stay with their originals, if there are any."""
+    if not count:
+        return []
+    return [f"copies stay on the side of their original in a drawn split: {count_noun(count, 'sample')}"]
 
 
 def choose_persons(name_R: np.ndarray, is_free_R: np.ndarray, needed: Sequence[np.ndarray]) -> np.ndarray | None:

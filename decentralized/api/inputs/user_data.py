@@ -17,6 +17,7 @@ import pandas as pd
 import torch
 from torch import Tensor
 
+from decentralized.api.inputs.array_split import draw_test_samples, relate_samples
 from decentralized.api.inputs.containers import gather_data
 from decentralized.api.inputs.given_labels import NO_LABEL, guess_frame_label, settle_classes
 from decentralized.api.inputs.given_parts import (
@@ -41,7 +42,6 @@ from decentralized.data.columns.row_parts import NOBODY
 from decentralized.data.columns.row_sources import tabulate_frame
 from decentralized.data.core.arrays import Arrays, Owners, ReadOptions
 from decentralized.data.core.file_search import listed
-from decentralized.data.core.holdout import split_validation
 from decentralized.data.core.kinds import arrange_channels, describe_samples, quantize_pixels
 from decentralized.data.core.user_arrays import given
 from decentralized.data.labelling.column_roles import RoleRequest, choose_labels, describe_label_choice
@@ -60,7 +60,6 @@ from decentralized.utils.errors import UsageError
 from decentralized.utils.process.machine import memory
 from decentralized.utils.registry import DATASETS
 
-TEST_SHARE = 0.2  # of the samples, where no test samples are given
 RAW_SAMPLES = 8  # test samples that are also kept as they were given
 NUMBERS = "pass numbers, a DataFrame, a list of texts, or a list of images"
 
@@ -154,8 +153,15 @@ def _read(data: Any, label_column: str | None) -> tuple[Arrays, pd.Index, np.nda
         inputs, unchanged, targets = (_select_rows(parts, kept) for parts in (inputs, unchanged, targets))
         rows, test_rows = kept[0], len(index) + kept[-1]
         test_index, raw_inputs = test_index[kept[-1]], raw_inputs[kept[-1]]
+    owner_k = np.array(gathered.list_owners(), object) if gathered.has_owners else None
+    related = None
+    train_ids, test_ids = torch.arange(len(rows)), None
+    if len(rows) and not gathered.parts[0].val_count:  # otherwise nothing is drawn
+        class_n = targets[0].numpy() if task.one_class else None
+        owner_n = None if owner_k is None else owner_k[rows]
+        related = relate_samples(inputs[0], columns.get("columns"), class_n, owner_n)
     if len(inputs) == 1:
-        train_ids, test_ids = split_validation(task.strata(shape_targets(targets[0], task)), TEST_SHARE, seed=0)
+        train_ids, test_ids = draw_test_samples(task.strata(shape_targets(targets[0], task)), related)
         inputs, targets = [inputs[0][train_ids], inputs[0][test_ids]], [targets[0][train_ids], targets[0][test_ids]]
         rows, test_rows = rows[train_ids.numpy()], rows[test_ids.numpy()]
         test_index = index[test_rows]
@@ -172,8 +178,13 @@ def _read(data: Any, label_column: str | None) -> tuple[Arrays, pd.Index, np.nda
         val_n=torch.from_numpy(rows >= len(index) - val_count) if val_count else None,
         given_inputs=(unchanged[0], unchanged[1]), has_given_test=len(gathered.parts) > 1,
     )  # fmt: skip
-    if gathered.has_owners:
-        owner_k = np.array(gathered.list_owners(), object)
+    if related is not None:
+        digest_n = torch.from_numpy(related.digest_R)[train_ids]
+        arrays = replace(arrays, digest_n=digest_n, notes=(*arrays.notes, *related.notes))
+    if related is not None and related.group_R is not None and test_ids is not None:
+        group_k = torch.from_numpy(related.group_R)
+        arrays = replace(arrays, group_n=group_k[train_ids], test_group_m=group_k[test_ids])
+    if owner_k is not None:
         arrays = replace(
             arrays, owners=find_owners(owner_k[rows], owner_k[test_rows]), test_owners=tuple(owner_k[test_rows])
         )
