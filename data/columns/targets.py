@@ -7,19 +7,26 @@ from __future__ import annotations
 
 import unicodedata
 from collections.abc import Sequence
+from dataclasses import replace
 
 import numpy as np
 import pandas as pd
 import torch
 from torch import Tensor
 
-from decentralized.data.annotations.class_names import check_shared_classes, match_spellings
+from decentralized.data.annotations.class_names import (
+    check_shared_classes,
+    is_na_a_class,
+    list_missing_labels,
+    match_spellings,
+)
 from decentralized.data.columns.cell_counts import FEW
-from decentralized.data.columns.description import Column
+from decentralized.data.columns.description import Choice, Column
 from decentralized.data.columns.encoding import read_values, spell_absent
+from decentralized.data.columns.row_sources import Source
 from decentralized.data.core.file_search import displayable
 from decentralized.data.labelling.label_targets import encode_findings, list_label_sets, read_findings
-from decentralized.data.labelling.sample_parts import say_alike
+from decentralized.data.labelling.table_parts import list_row_parts
 from decentralized.data.tables.notation import parse_amounts, read_categories, write_cells
 from decentralized.data.tables.table_files import Table, shortened
 from decentralized.data.tasks.classification import Classification
@@ -53,6 +60,17 @@ def read_labels(tables: Sequence[Table], columns: Sequence[Column]) -> tuple[np.
         remedy = ": --missing_values= makes them classes" if column.kind == "classes" else ""
         notes.append(f"cells of {column.name} that count as missing are {shown}{remedy}")
     return labels_R, notes
+
+
+def keep_na_class(choice: Choice, label: str, sources: Sequence[Source]) -> Choice:
+    """Return the choice for a label column, under which NA is not missing if it is a class of the training rows."""
+    trained: set[str] = set()
+    for source in sources:
+        is_train_R = list_row_parts(source.table, source.part) == "train"
+        trained.update(write_cells(source.table.cells[label])[is_train_R])
+    if choice.absent is not None or not is_na_a_class(trained):
+        return choice
+    return replace(choice, absent=tuple(sorted(list_missing_labels(trained))))
 
 
 def name_classes(cells_R: pd.Series, column: Column, is_text: bool) -> np.ndarray:
@@ -100,7 +118,7 @@ def encode_targets(
             "many for classes: choose the column to predict with --label_column"
         )
     targets_R = torch.from_numpy(pd.Index(names, dtype=object).get_indexer(labels_R).astype(np.int64))
-    return targets_R, Classification([displayable(one) for one in names]), say_alike(names)
+    return targets_R, Classification([displayable(one) for one in names]), []
 
 
 def rank_class(name: str) -> tuple[bool, int, str]:

@@ -26,7 +26,7 @@ class ReadOptions(ReaderFlags):
     - ``seconds``: the longest audio clip (--sound_seconds).
     - ``language``: whether texts are for a language model, which predicts the next token instead of a class.
     - ``known_columns``: the columns that a model knows if it is trained further.
-    - ``may_have_one_class``: whether a single class folder is allowed, because other owners have the other classes.
+    - ``may_have_one_class``: whether a team settles the classes, so that one owner's may be few or spelled alike.
     - ``may_stay_small``: whether square images below ``image_size`` stay as they are, for the network to enlarge.
     - ``checked``: with ``--checked_labels``, the checked label by the source of each row; else None.
     - ``checked_column``: the column of a table that these are from.

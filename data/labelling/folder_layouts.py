@@ -60,7 +60,7 @@ def labelled_files(path: Path, kind: Kind, label_column: str | None = None, may_
     )
     if not is_labelled:
         raise _no_labels(found, path, kind)
-    divide(path, found, kind)
+    divide(path, found, kind, is_of_team=may_have_one_class)
     reasons = _explain_tables(found, kind)
     found.skipped += [f"{displayable(os.path.relpath(file, path))} ({reason})" for file, reason in reasons.items()]
     found.others = [file for file in found.others if file not in reasons]

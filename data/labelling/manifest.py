@@ -24,7 +24,6 @@ from decentralized.data.labelling.label_columns import read_classes, read_owners
 from decentralized.data.labelling.label_targets import encode_findings
 from decentralized.data.labelling.manifest_table import COLUMNS, MANIFEST, Row, checked_rows, manifest_of
 from decentralized.data.labelling.sample_list import Findings, Kind
-from decentralized.data.labelling.sample_parts import say_alike
 from decentralized.data.tables.notation import spell_value
 from decentralized.data.tables.table_files import Table
 from decentralized.data.tasks.classification import Classification
@@ -42,7 +41,7 @@ def read_manifest(path: Path, options: ReadOptions, kind: Kind) -> Arrays:
     rows, further = checked_rows(table), [name for name in table.cells if name not in COLUMNS]
     read = [f"{MANIFEST}: {', '.join(table.notes)}"] if table.notes else []
     read += [f"unused columns of {MANIFEST}: {listed(further, most=3)}"] if further else []
-    read += of_cells + say_alike(set().union(*(row.labels | row.unknown for row in rows)))
+    read += of_cells
     for split in ("train", "test"):
         if all(row.split != split for row in rows):
             raise UsageError(f"imagefolder: {path / MANIFEST} has no row with {split!r} in the column split: add some")

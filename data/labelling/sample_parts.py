@@ -6,14 +6,12 @@ The classes of the parts are compared here too. What was decided is in ``notes``
 from __future__ import annotations
 
 import os
-import unicodedata
-from collections.abc import Iterable
 from dataclasses import replace
 from pathlib import Path
 
 import numpy as np
 
-from decentralized.data.annotations.class_names import check_shared_classes, match_spellings
+from decentralized.data.annotations.class_names import check_shared_classes, match_spellings, spell_plainly
 from decentralized.data.core.file_search import listed, say_skipped
 from decentralized.data.labelling.part_names import VALIDATION_AS_TEST, name_part_by_first_word, name_parts
 from decentralized.data.labelling.sample_list import Found, Kind, get_stem
@@ -24,16 +22,16 @@ from decentralized.utils.process.notes import Note, NoteKind, get_fact
 TEST_SHARE = 0.2  # of each class, where nothing says which files are for testing
 
 
-def divide(path: Path, found: Found, kind: Kind, by_hand: bool = True) -> None:
+def divide(path: Path, found: Found, kind: Kind, by_hand: bool = True, is_of_team: bool = False) -> None:
     """See to it that each sample has a part and that there are tests, and leave out classes that nothing is learned of.
     ``by_hand``: parts are folders that people fill, so that other classes in one of them may be a slip. A draw of test
-    samples needs their content: where ``found.needs_test`` is true, the reader calls :func:`draw_test_samples`."""
+    samples needs their content: where ``found.needs_test`` is true, the reader calls :func:`draw_test_samples`.
+    ``is_of_team``: other owners may train a class that only the held-out samples have."""
     tested = any(sample.part == "test" for sample in found.samples)
     if not any(sample.part for sample in found.samples):
         _part_by_lists(found)
     if not any(sample.findings for sample in found.samples):
-        _match_held_out_classes(found)
-    found.notes += say_alike({sample.label for sample in found.samples})
+        _match_held_out_classes(found, is_of_team)
     parts = {sample.part for sample in found.samples}
     found.is_test_drawn = not parts & {"val", "test"}
     if "test" not in parts and "val" in parts:
@@ -42,7 +40,10 @@ def divide(path: Path, found: Found, kind: Kind, by_hand: bool = True) -> None:
     elif found.is_test_drawn:
         found.samples = [replace(sample, part="train") for sample in found.samples]
         return
-    _check_classes(path, found, kind, tested and by_hand)
+    if is_of_team:
+        found.notes += _say_untrained(found, kind) + _say_untested(found, kind)
+    else:
+        _check_classes(path, found, kind, tested and by_hand)
 
 
 def draw_test_by_name(path: Path, found: Found, kind: Kind) -> None:
@@ -60,14 +61,15 @@ def draw_test_by_name(path: Path, found: Found, kind: Kind) -> None:
     _check_classes(path, found, kind, False)
 
 
-def _match_held_out_classes(found: Found) -> None:
+def _match_held_out_classes(found: Found, is_of_team: bool) -> None:
     """Give validation and test samples the spelling of the training labels. Refuse a part that has only other ones."""
     trained = {sample.label for sample in found.samples if sample.part not in ("val", "test")}
     matches, notes = match_spellings(trained, {sample.label for sample in found.samples})
     if matches:
         found.samples = [replace(sample, label=matches.get(sample.label, sample.label)) for sample in found.samples]
         found.notes += notes
-    for part, fewest in (("val", 2), ("test", 1)):  # samples of untrained classes are left out, and tests are needed
+    fewest_tested = 2 if is_of_team else 1  # alone, samples of untrained classes are left out, and tests are needed
+    for part, fewest in (("val", 2), ("test", fewest_tested)):
         check_shared_classes(trained, {sample.label for sample in found.samples if sample.part == part}, part, fewest)
 
 
@@ -123,19 +125,15 @@ def _say_drawn(found: Found, kind: Kind) -> str:
 
 def _say_untested(found: Found, kind: Kind) -> list[str]:
     train, test = ({sample.label for sample in found.samples if sample.part == part} for part in ("train", "test"))
-    untested = sorted(train - test)
+    tested = set(map(spell_plainly, test))  # spellings may become one class
+    untested = sorted(name for name in train if spell_plainly(name) not in tested)
     return [f"classes without test {kind.many}: {listed(untested, most=3)}"] if untested else []
 
 
-def say_alike(names: Iterable[str]) -> list[str]:
-    """A note on labels that differ in their spelling alone."""
-    first: dict[str, str] = {}
-    same = []
-    for name in sorted(names):
-        other = first.setdefault(unicodedata.normalize("NFKC", name).casefold().rstrip(". "), name)
-        if other != name:
-            same.append(f"{other!r} and {name!r}")
-    return [f"labels that differ only in spelling are separate classes: {listed(same, most=3)}"] if same else []
+def _say_untrained(found: Found, kind: Kind) -> list[str]:
+    trained = {sample.label for sample in found.samples if sample.part == "train"}
+    names = listed(sorted({sample.label for sample in found.samples} - trained), most=3)
+    return [f"classes without training {kind.many} here, which other owners must train: {names}"] if names else []
 
 
 def _check_classes(path: Path, found: Found, kind: Kind, in_folders: bool) -> None:

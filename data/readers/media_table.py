@@ -118,7 +118,7 @@ def read_media_tables(path: Path, options: ReadOptions, kind: Kind) -> Arrays | 
     _add_samples(found, sources, request, _read_labels(cells, labels, found.notes), kind)
     if not found.samples:
         raise UsageError(f"{kind.dataset}: no row of {path} has both an {kind.one} and a label in {labels[0]!r}")
-    divide(path, found, kind, by_hand=False)
+    divide(path, found, kind, by_hand=False, is_of_team=options.may_have_one_class)
     found.samples.sort(key=lambda sample: sample.part == "test")
 
     # 3. Decode the files.

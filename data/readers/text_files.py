@@ -310,7 +310,7 @@ def read_rows(
         raise UsageError(f"text: {path} has no texts{' with labels' if not options.language else ''}; {EXPECTED}")
     if not options.language:
         order = {sample.file: i for i, sample in enumerate(found.samples)}
-        divide(path, found, ROWS, by_hand=False)
+        divide(path, found, ROWS, by_hand=False, is_of_team=options.may_have_one_class)
         _draw_test_texts(found, ROWS)
         found.samples.sort(key=lambda sample: (sample.part == "test", order[sample.file]))
     return found
