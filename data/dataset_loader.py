@@ -16,7 +16,7 @@ import hashlib
 import importlib.util
 import json
 import os
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
@@ -28,6 +28,7 @@ from decentralized.data.cache import default_cache_dir, digest_of_files, read_ca
 from decentralized.data.core.arrays import Arrays, Owners, ReadOptions
 from decentralized.data.core.given_form import Unscaled, keep_form
 from decentralized.data.core.kinds import find_kind
+from decentralized.data.core.sample_length import FITTING
 from decentralized.data.core.transforms import resize
 from decentralized.data.core.user_arrays import given
 from decentralized.data.download_lock import guard_download
@@ -171,12 +172,14 @@ class Dataset(Arrays):
     """A whole data set in memory. Mean and deviation are those of the train inputs, by channel (pictures: of pixels
     scaled to [0, 1]) or by feature (sequences), float32; the deviation of a constant one is 1. Of the
     columns of a table they are the median and the interquartile range. ``fingerprint``:
-    counts and digests of what was loaded, before any corruption."""
+    counts and digests of what was loaded, before any corruption. ``fitting_flags``: the values of flags under
+    which nearly all texts or clips would be whole."""
 
     name: str
     mean_C: Tensor
     std_C: Tensor
     fingerprint: dict[str, Any]
+    fitting_flags: dict[str, int] = field(default_factory=dict)
 
 
 def _usual_folder(name: str) -> Path:
@@ -263,6 +266,8 @@ def _name_test_owners(owners: Owners, m: int) -> tuple[str, ...]:
 
 
 def _dataset(name: str, arrays: Arrays, fingerprint: dict[str, Any], is_unscaled: bool = False) -> Dataset:
+    fitting_flags = arrays.reading.get(FITTING, {})
+    arrays = replace(arrays, reading={key: value for key, value in arrays.reading.items() if key != FITTING})
     mean_C, std_C = find_kind(arrays.inputs_n.shape[1:]).measure_scaling(arrays.inputs_n)
     if is_unscaled:
         reading = {key: value for key, value in arrays.reading.items() if key != "is_robust"}
@@ -272,4 +277,6 @@ def _dataset(name: str, arrays: Arrays, fingerprint: dict[str, Any], is_unscaled
         from decentralized.data.columns.encoding import find_scaling  # loads pandas
 
         mean_C, std_C = find_scaling(arrays.reading)
-    return Dataset(**vars(arrays), name=name, mean_C=mean_C, std_C=std_C, fingerprint=fingerprint)
+    return Dataset(
+        **vars(arrays), name=name, mean_C=mean_C, std_C=std_C, fingerprint=fingerprint, fitting_flags=fitting_flags
+    )

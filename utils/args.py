@@ -29,6 +29,7 @@ from decentralized.utils.config.fields import (
     NOT_NEGATIVE,
     POSITIVE,
     SHARE,
+    AtLeastFloat,
     When,
     check_fields,
     check_groups,
@@ -58,7 +59,8 @@ class SampleFlags:
         metavar="FOLDER", marks="own job", common=True, when=data_flags.WITH_FOLDER,
     )
     sound_seconds: float = flag(
-        3.0, help="for audio: use only the first X seconds of every clip", check=POSITIVE, when=data_flags.SOUND,
+        AtLeastFloat(3), help="for audio: use only the first X seconds of every clip. The default rises until 95 %% of "
+        "the clips are whole, up to 30 seconds", check=POSITIVE, when=data_flags.SOUND,
     )
     val_fraction: float = flag(
         0.1, help="share of the training data that is held out for validation, stratified by class", check=FRACTION,

@@ -27,6 +27,7 @@ from decentralized.data.core.digests import digest_contents
 from decentralized.data.core.file_search import displayable
 from decentralized.data.core.held_files import HeldFile
 from decentralized.data.core.kinds import Sequences
+from decentralized.data.core.sample_length import FITTING, choose_length, find_upper_value
 from decentralized.data.labelling.labelled_folder import read_folder
 from decentralized.data.labelling.sample_list import Kind
 from decentralized.data.readers.media_table import read_media_tables
@@ -34,7 +35,8 @@ from decentralized.utils.errors import UsageError
 from decentralized.utils.process.machine import memory
 from decentralized.utils.process.progress import bar
 
-RATE = 8000  # values a second, unless --sample_rate says otherwise: the telephone's
+RATE = 8000  # values a second of a waveform that states none: the telephone's
+LONGEST_DEFAULT = 30  # seconds
 WINDOW, HOP = 0.032, 0.016  # seconds
 BANDS, LOWEST_HZ = 40, 50.0
 FLOOR = 1e-8  # energy, of which a full sine has 1/4: below it is what 16 bits and telephones add
@@ -80,6 +82,8 @@ def read_clips(files: list[str], options: ReadOptions) -> Decoded:
     if not spectrograms:
         raise damaged[0]
     reading = {"kind": "audio", "sample_rate": options.sample_rate, "seconds": options.seconds}
+    seconds = choose_length(lengths, step=1, longest=LONGEST_DEFAULT, unit_bytes=4 * BANDS / HOP)
+    reading[FITTING] = {"sound_seconds": seconds, "sample_rate": int(find_upper_value(rates))}
     return Decoded(torch.from_numpy(padded(spectrograms)), damaged, _notes(rates, lengths, options), reading)
 
 

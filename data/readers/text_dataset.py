@@ -17,6 +17,7 @@ from decentralized.data.core.arrays import Arrays, Owners, ReadOptions
 from decentralized.data.core.digests import digest_contents
 from decentralized.data.core.file_search import displayable, say_skipped
 from decentralized.data.core.kinds import SampleKind
+from decentralized.data.core.sample_length import FITTING, choose_length
 from decentralized.data.labelling.label_targets import encode_labels
 from decentralized.data.labelling.sample_list import Found
 from decentralized.data.readers.file_digests import digest_wording
@@ -30,6 +31,7 @@ from decentralized.data.tasks.task import Task
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.machine import memory
 
+CONTEXT_STEP, LONGEST_DEFAULT = 128, 1024  # tokens; at this length, scoring the default transformer takes 6 GB
 KEPT_LETTERS = 1000  # of a text's wording; more than any report shows
 TEST_SHARE = 0.2  # of each owner's text, where nothing says what is for testing
 
@@ -67,7 +69,7 @@ def make_samples(found: Found, options: ReadOptions, where: str) -> Arrays:
     if not options.language and options.tokenizer not in (BYTES, LEARNED):
         arrays = replace(arrays, wordings=_list_wordings(arrays, texts, tokenizer))
     arrays = replace(arrays, digest_n=torch.from_numpy(_digest_training_texts(arrays, texts, tokenizer)))
-    reading: dict[str, str | int] = {"kind": "text", "tokenizer": tokenizer.rules}
+    reading = {"kind": "text", "tokenizer": tokenizer.rules, **arrays.reading}
     reading |= {"text_column": options.text_column} if options.text_column else {}
     return replace(
         arrays, skipped=tuple(skipped), notes=(*found.notes, *notes, *arrays.notes), vocabulary=tokenizer.size,
@@ -122,7 +124,9 @@ def _classes(texts: list[Text], tokenizer: Tokenizer, options: ReadOptions, targ
     task, targets_k, of_labels = (
         encode_labels(texts, {name: name for name in names}) if target is None else _encode_scores(texts, *target)
     )
-    return _arrays(inputs_kT, targets_k, texts, [one.file for one in texts], task, [*of_labels, *notes])
+    arrays = _arrays(inputs_kT, targets_k, texts, [one.file for one in texts], task, [*of_labels, *notes])
+    context = choose_length(lengths_k, CONTEXT_STEP, LONGEST_DEFAULT, unit_bytes=inputs_kT.itemsize)
+    return replace(arrays, reading={FITTING: {"context": context}})
 
 
 def _encode_scores(texts: list[Text], name: str, unit: str) -> tuple[Task, Tensor, tuple[str, ...]]:

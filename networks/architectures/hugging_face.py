@@ -103,6 +103,7 @@ def load_network(name: str) -> Callable[..., nn.Module]:
     build.family = config.architecture if is_of_timm else config.model_type  # type: ignore[attr-defined]
     build.digest_encoder = partial(digest_encoder, source)  # type: ignore[attr-defined]
     build.find_text_length = partial(find_text_length, source)  # type: ignore[attr-defined]
+    build.positions = getattr(config, "max_position_embeddings", None) or 0  # type: ignore[attr-defined]
     return build
 
 

@@ -31,6 +31,7 @@ from decentralized.peers.agreement.own_samples import OwnSamples
 from decentralized.peers.agreement.slips import check_truth_words, compare_medians, compare_words, make_slip
 from decentralized.peers.exchange.pools import Disagreement, Pool
 from decentralized.peers.upgrade import restore_reading
+from decentralized.training.core.fitting_length import choose_values
 from decentralized.training.core.image_size import resize_arrays
 from decentralized.utils.config.augmentation import may_mirror_own_images
 from decentralized.utils.digest import digest_json
@@ -45,7 +46,7 @@ TASKS = {"classification": "classes", "regression": "regression targets", "multi
 class Outline:
     """Say what an owner's samples are like. ``names``: of its classes, findings or values, unless the team file lists
     them; ``reading``: how its files became samples; ``new_names``: classes that only its corrections name;
-    ``has_direction``: mirroring would change one of its classes."""
+    ``has_direction``: mirroring would change one of its classes; ``context``: the tokens that its texts need."""
 
     train: Positive
     val: Positive
@@ -57,6 +58,7 @@ class Outline:
     reading: str
     new_names: list[str] | None = None
     has_direction: bool = False
+    context: Count = 0
 
 
 @dataclass(frozen=True)
@@ -145,6 +147,7 @@ def outline_samples(own: OwnSamples, has_names: bool, team_format: int) -> Outli
         reading=reading,
         new_names=list(own.new_names) if has_names else [],
         has_direction=find_own_direction(own),
+        context=choose_values(own.config, getattr(data, "fitting_flags", {})).get("context", 0),
     )
 
 

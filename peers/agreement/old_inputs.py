@@ -45,13 +45,16 @@ def prepare_inputs(data: OwnData, meaning: Meaning, folder: Path) -> Tensor:
         raise UsageError(f"{folder} was trained on another kind of data")
 
     arrays = data.arrays
+    config = data.config
     inputs_s = torch.cat([arrays.inputs_n, arrays.test_inputs_m])
     if arrays.pictures:
         is_read_alike = inputs_s.shape[2:] == meaning.input_shape[1:]
     else:
-        is_read_alike = arrays.reading["tokenizer"] == meaning.reading["tokenizer"]
-    if not is_read_alike:  # the team has changed its network
-        config = replace(data.config, weights=str(model_file(folder)), image_size=None, image_fit=None)
+        config = replace(config, context=max(config.context, meaning.input_shape[0]))
+        has_same_tokenizer = arrays.reading["tokenizer"] == meaning.reading["tokenizer"]
+        is_read_alike = has_same_tokenizer and config.context == data.config.context
+    if not is_read_alike:  # the team has changed its network, or has read more of each text
+        config = replace(config, weights=str(model_file(folder)), image_size=None, image_fit=None)
         arrays = load_data(config, may_have_one_class=True)
         inputs_s = order_like(arrays, data.arrays)
     if arrays.pictures:

@@ -20,10 +20,11 @@ from decentralized.data.dataset_loader import Dataset
 from decentralized.data.fingerprint import take_fingerprint
 from decentralized.peers.agreement.common_samples import Agreement, Outline, agree_on_samples, measure_moments
 from decentralized.peers.agreement.larger_owners import follow_larger_owners
-from decentralized.peers.agreement.own_samples import OwnSamples
+from decentralized.peers.agreement.own_samples import OwnSamples, read_own_samples
 from decentralized.peers.exchange.pools import Pool
 from decentralized.peers.learning.team_checks import compare_networks, compare_settings
 from decentralized.training.core.data_split import DataSplit
+from decentralized.training.core.fitting_length import describe_changes
 from decentralized.training.core.frozen_features import CONSTANT
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.protocols import check_algorithm
@@ -34,6 +35,7 @@ from decentralized.utils.config.conditions import drop_unused_options
 from decentralized.utils.config.defaults import choose_network_by_width, choose_table_epochs
 from decentralized.utils.config.preset_conditions import ProvisionalName
 from decentralized.utils.errors import UsageError
+from decentralized.utils.process.progress import say_once
 from decentralized.workers.worker_vision import Fleet
 
 
@@ -68,6 +70,13 @@ def build_team_job(config: Config, own: Sequence[OwnSamples], pool: Pool, classe
     compare_settings(config, pool)
     own = follow_larger_owners(own, pool, classes)
     agreement = agree_on_samples(own, pool, classes)
+    context = max(one.context for one in agreement.outlines.values())
+    if context > config.context:  # all read as much of a text as any owner needs
+        config = dataclasses.replace(config, context=context)
+        own = [read_longer_texts(samples, context, classes) for samples in own]
+        agreement = agree_on_samples(own, pool, classes)
+        if not config.quiet:
+            say_once(describe_changes({"context": context}))
     rows = sum(one.train for one in agreement.outlines.values())
     if isinstance(config.model, ProvisionalName):
         columns = len(agreement.parts[0].reading["columns"])
@@ -83,6 +92,11 @@ def build_team_job(config: Config, own: Sequence[OwnSamples], pool: Pool, classe
     compare_networks(job, pool)
     fields = {one.name: getattr(job, one.name) for one in dataclasses.fields(job)}
     return TeamJob(**fields, shares=shares, outlines=agreement.outlines, own=own)
+
+
+def read_longer_texts(own: OwnSamples, context: int, classes: Sequence[str] | None) -> OwnSamples:
+    """Return an owner's texts with so many tokens."""
+    return read_own_samples(dataclasses.replace(own.config, context=context), classes, lambda _: own.old_parts)
 
 
 def locate_shares(own: Sequence[OwnSamples], pool: Pool) -> list[Share]:

@@ -30,6 +30,7 @@ from decentralized.data.duplicates import say_copies
 from decentralized.data.fingerprint import take_fingerprint
 from decentralized.data.partition import owners_by_size, partition
 from decentralized.data.readers.tokens import rules_of
+from decentralized.training.core.fitting_length import fit_lengths
 from decentralized.training.core.image_size import choose_image_size, is_enlarged_by_network
 from decentralized.training.core.new_labels import read_new_labels, replace_labels
 from decentralized.training.core.start_model import choose_read_options, find_start
@@ -115,9 +116,10 @@ def split_ids(config: Config, dataset: Dataset) -> tuple[Tensor, Tensor]:
 
 
 def resolve_workers(config: C) -> C:
-    """Return the configuration with what it leaves to the data: the size of images, its number of workers, and of
+    """Return the configuration with what it leaves to the data: the size of samples, its number of workers, and of
     tables the network, the length of the run and the smallest shard."""
     config = choose_image_size(config, load_data)
+    config = fit_lengths(config, load_data)
     config = count_workers(config)
     is_network_open = isinstance(config.model, ProvisionalName)
     if config.epochs is not None and config.min_shard is not None and not is_network_open:

@@ -12,6 +12,7 @@ from decentralized.utils.config.fields import (
     PIXELS,
     POSITIVE,
     VOCABULARY,
+    AtLeastInt,
     When,
     flag,
     flag_group,
@@ -117,8 +118,8 @@ class AudioFlags:
     """How audio clips are read."""
 
     sample_rate: int = flag(
-        8000, help="for audio: convert all clips to this sampling rate, in Hz. Frequencies above half of this rate are "
-        "lost", check=HERTZ,
+        AtLeastInt(8000), help="for audio: convert all clips to this sampling rate, in Hz. Frequencies above half of "
+        "this rate are lost. The default rises to the rate of the files", check=HERTZ,
     )
 
 
@@ -135,8 +136,10 @@ class TextFlags:
         1024, help="with --tokenizer bpe: number of different tokens", check=VOCABULARY, when=only("tokenizer", "bpe"),
     )
     context: int = flag(
-        256, help="for texts: number of tokens per sample. A longer text is cut off or, with --model gpt, divided into "
-        "several samples. A sentence encoder's default is the length that it states, up to 512", check=POSITIVE,
+        AtLeastInt(256), help="for texts: number of tokens per sample. A longer text is cut off or, with --model gpt, "
+        "divided into several samples. A classifier's default rises until 95 %% of the texts are whole, up to 1,024 "
+        "tokens or about 512 for hf:NAME. A sentence encoder's default is the length that it states, up to 512",
+        check=POSITIVE,
     )
     text_column: str | None = flag(
         None, help="for texts: column that holds the texts (default: a column with a name such as text)",

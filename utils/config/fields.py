@@ -59,6 +59,18 @@ MARKS = {
 }
 
 
+class AtLeast:
+    """Mark a default that the data may raise (training/core/fitting_length.py). A given or recorded number is final."""
+
+
+class AtLeastInt(AtLeast, int):
+    """Such a default of a whole number."""
+
+
+class AtLeastFloat(AtLeast, float):
+    """Such a default of any number."""
+
+
 @dataclasses.dataclass(frozen=True)
 class When:
     """A flag counts where the condition holds; ``needs`` says in words what it needs, with fields of the configuration
