@@ -16,6 +16,7 @@ from flwr.serverapp import Grid, ServerApp
 from decentralized.federated.exchange import DeployedFedAvg, execution, server_configuration
 from decentralized.federated.node_keys import PublicKey, read_allow_list
 from decentralized.federated.nodes import Nodes
+from decentralized.federated.superlink import is_local_simulation
 from decentralized.training.measuring.observers import Observer, Watched
 from decentralized.training.protocols import Round
 from decentralized.training.runner import prepare_run
@@ -84,8 +85,12 @@ def train(grid: Grid, context: Context, config: Config) -> None:
 
 
 def allow_list(folder: str, workers: int) -> list[PublicKey] | None:
-    """The key of each worker; None, with a warning, where the run names no folder of keys."""
+    """Return the key of each worker. Only a local simulation may have none, and then gets None."""
     if folder:
         return read_allow_list(Path(folder), workers)
-    print("warning: node-keys is missing in the run config: any node that connects can claim to be any worker")
-    return None
+    if is_local_simulation():
+        return None
+    raise UsageError(
+        'without keys, any node that connects could pose as any worker: add node-keys="FOLDER" to --run-config '
+        "(docs/details/flower.md), or simulate on this machine with python -m federated.superlink --host 127.0.0.1."
+    )

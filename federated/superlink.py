@@ -8,12 +8,16 @@ execute code on every node. Behind the fence, the rest is for connections from t
 
 Nodes sign the time, and Flower answers "Invalid SuperNode authentication" where a clock is off: a node then ends
 without a word. Here both sides are told.
+
+A run needs the keys of its nodes (server.py), unless the server listens only on a loopback address.
 """
 
 from __future__ import annotations
 
+import ipaddress
 import json
 import logging
+import os
 from collections.abc import Callable, Mapping
 from datetime import UTC, datetime
 from typing import Any
@@ -22,6 +26,7 @@ FOR_NODES = "/v1/fleet/"
 FIRST = (f"{FOR_NODES}register-node", f"{FOR_NODES}activate-node")  # what a node asks first
 AHEAD, BEHIND = 5, 305  # seconds that Flower lets a node's clock be off
 NOT_ACTIVATED = 2004  # Flower's code for a node that may not take part; a node shows what comes with it
+HOST_VARIABLE = "DECENTRALIZED_SUPERLINK_HOST"  # Flower does not tell a ServerApp where its server listens
 
 
 def fenced(app: Callable) -> Callable:
@@ -80,6 +85,15 @@ def clock_of(scope: Mapping[str, Any]) -> str | None:
     return f"clock is {off} (allowed: at most {AHEAD} s ahead and {BEHIND} s behind): synchronize both clocks with NTP"
 
 
+def is_local_simulation() -> bool:
+    """Return whether the server that has started this process takes only nodes of its own machine."""
+    host = os.environ.get(HOST_VARIABLE, "")
+    try:
+        return ipaddress.ip_address(host).is_loopback
+    except ValueError:
+        return host == "localhost"
+
+
 def main() -> None:
     """What flower-superlink does, with the fence around its application. No proxy is believed about where
     a connection comes from."""
@@ -89,6 +103,7 @@ def main() -> None:
     from flwr.superlink.main import create_app
 
     config = _parse_superlink_lifespan_config()
+    os.environ[HOST_VARIABLE] = config.host
     uvicorn.run(
         fenced(create_app(config, SuperLinkLifespan)),
         host=config.host,

@@ -336,7 +336,7 @@ def test_the_log_of_a_node_names_its_clock(flower, tmp_path):
         words = ["--insecure", "--superlink", f"{HOST}:{federation.port}", "--host", HOST, "--port", str(free_port())]
         assert federation._start("late", ["python", str(late), *words]).wait(120) == 1
         assert any("this node's clock is 400 s behind the server's" in line for line in federation.log("late"))
-        assert any(line.startswith("refused: a node at 127.0.0.1") for line in federation.log("superlink"))
+        assert any(line.startswith("refused a node at 127.0.0.1") for line in federation.log("superlink"))
 
 
 @pytest.mark.deployment
@@ -355,7 +355,7 @@ def test_who_registers_a_key_of_his_own_does_not_become_a_worker(flower, tmp_pat
         federation.start_node(1, 2)
         federation.run(f"{flags} --run_name beside", timeout=300)
         assert stranger.poll() is None
-        ignored = [line for line in federation.log("run") if line.startswith("ignored: ")]
+        ignored = [line for line in federation.log("run") if line.startswith("ignored node ")]
         assert len(ignored) == 1 and "its key is not in the allow-list" in ignored[0]
         got = {name: any(" message (ID" in line for line in federation.log(name)) for name in ("node-1", "stranger")}
         assert got == {"node-1": True, "stranger": False}

@@ -34,6 +34,7 @@ from decentralized.federated.node_keys import (
 )
 from decentralized.federated.nodes import Nodes
 from decentralized.federated.server import allow_list
+from decentralized.federated.superlink import HOST_VARIABLE
 from decentralized.training.setup.build import build
 from decentralized.utils.errors import UsageError
 
@@ -134,9 +135,20 @@ def test_bad_private_keys_are_refused(tmp_path):
         read_private_key(tmp_path / "locked")
 
 
-def test_a_run_without_an_allow_list_warns(capsys):
-    assert allow_list("", 2) is None
-    assert capsys.readouterr().out.startswith("warning: node-keys is missing")
+@pytest.mark.parametrize("host", [None, "0.0.0.0", "::", "192.0.2.7", "server.example.org"])
+def test_a_server_that_other_machines_may_reach_needs_keys(keys, monkeypatch, host):
+    monkeypatch.delenv(HOST_VARIABLE, raising=False)
+    if host:
+        monkeypatch.setenv(HOST_VARIABLE, host)
+    with pytest.raises(UsageError, match="add node-keys"):
+        allow_list("", 2)
+    assert len(allow_list(str(keys), 2)) == 2
+
+
+@pytest.mark.parametrize("host", ["127.0.0.1", "::1", "localhost"])
+def test_a_local_simulation_needs_no_keys(monkeypatch, capsys, host):
+    monkeypatch.setenv(HOST_VARIABLE, host)
+    assert allow_list("", 2) is None and not capsys.readouterr().out
 
 
 def test_clocks_may_be_off_as_far_as_flower_allows():
