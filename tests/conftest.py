@@ -60,6 +60,7 @@ os.fsync = lambda descriptor: None  # no test cuts the power, and waiting for th
 memory_limit = 1.5e9  # bytes from which on memory is given back
 
 
+@pytest.hookimpl(optionalhook=True)  # the environment of Flower has no xdist
 def pytest_xdist_auto_num_workers(config):
     """Start a process for each core that may be used, as far as the memory allows. The slow tests get one more, since
     many of them wait for processes and sockets."""
