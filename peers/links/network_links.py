@@ -171,6 +171,8 @@ class NetworkLinks:
             for owner in sorted({errand.owner for errand in errands.values()}):
                 own = [errand for errand in errands.values() if errand.owner == owner]
                 unfinished = [errands[task] for task in pending if errands[task].owner == owner]
+                if unfinished and may_skip:
+                    self._presence.watch_progress(owner, begun)
                 if unfinished and may_skip and self._presence.is_absent(owner):
                     for errand in unfinished:
                         errand.stop()
@@ -185,7 +187,7 @@ class NetworkLinks:
         """Return whether an errand goes on. That for an absent owner has one attempt, if its mailbox is in reach."""
         keeper = self._routes.keepers[errand.owner]
         if may_skip and self._presence.is_absent(errand.owner):
-            if attempt or (keeper != self._routes.me and self._presence.is_absent(keeper)):
+            if attempt or (keeper != self._routes.me and self._presence.is_silent(keeper)):
                 errand.stop()
         return not errand.stopped.is_set()
 

@@ -12,6 +12,7 @@ from collections.abc import Callable
 from typing import Any
 
 from decentralized.peers.links.mailboxes import Mailboxes
+from decentralized.peers.links.messages import Place
 from decentralized.peers.links.routes import Routes
 from decentralized.peers.links.transfers import Transfers
 from decentralized.peers.links.wire import Guest, Head, News, Version
@@ -69,6 +70,8 @@ class Presence:
         self._versions = versions
         self._their_versions: dict[int, Version] = {}  # as each owner last named it
         self._hearing_since = math.inf  # since when somebody has been heard, without a long break
+        self._progress: dict[int, tuple[object, float]] = {}  # of each awaited owner: its last sign, and since when
+        self._stalled_at: dict[int, Place | None] = {}  # the position at which an owner was given up
 
     def make_head(self, owner: int, **parts: Any) -> Head:
         """Return the head of a call or an answer to an owner."""
@@ -156,19 +159,44 @@ class Presence:
         """Return the seconds since an owner was heard: infinite if this process never heard it."""
         return max(0, time.monotonic() - self.heard[owner])
 
+    def watch_progress(self, owner: int, begun: float) -> None:
+        """Note that an owner has stalled, if it has been awaited for ``skip_after`` seconds in which neither its
+        position nor a transfer has moved. Only the wait counts, which has ``begun`` after this owner's own round."""
+        now, me = time.monotonic(), self.routes.me
+        position = self.mailboxes.positions[owner]
+        transfers = self.transfers.find(owner, me), self.transfers.find(me, owner)
+        sign = position, [transfer.arrived for transfer in transfers if transfer]
+        if owner not in self._progress or self._progress[owner][0] != sign:
+            self._progress[owner] = sign, now
+        if self._has_waited_since(max(begun, self._progress[owner][1])):
+            self._stalled_at[owner] = position
+
     def is_absent(self, owner: int) -> bool:
-        """Return whether an owner has been silent for ``skip_after`` seconds in which others were heard. An owner that
-        was itself cut off so gives all the others that time to be heard again."""
-        if self.skip_after is None or not self._hears_anybody():
-            return False
-        if set(self.withouts.values()) != {self.routes.without}:  # a listener then tells nothing of its other callers
-            return False
-        return time.monotonic() - max(self.heard[owner], self._hearing_since) >= self.skip_after
+        """Return whether the others may go on without an owner."""
+        return self.is_silent(owner) or self.is_stalled(owner)
+
+    def is_stalled(self, owner: int) -> bool:
+        """Return whether an owner is still where it has stalled. So it is awaited once, and not in every round."""
+        is_unmoved = owner in self._stalled_at and self._stalled_at[owner] == self.mailboxes.positions[owner]
+        return is_unmoved and self._has_waited_since(-math.inf)
+
+    def is_silent(self, owner: int) -> bool:
+        """Return whether an owner has not been heard for ``skip_after`` seconds."""
+        return self._has_waited_since(self.heard[owner])
 
     def raise_failure(self) -> None:
         """Raise what another thread has found to be wrong."""
         if self.failure is not None:
             raise UsageError(self.failure)
+
+    def _has_waited_since(self, moment: float) -> bool:
+        """Return whether ``skip_after`` seconds have passed since then, in which others were heard. An owner that was
+        itself cut off so gives all the others that time to be heard again."""
+        if self.skip_after is None or not self._hears_anybody():
+            return False
+        if set(self.withouts.values()) != {self.routes.without}:  # a listener then tells nothing of its other callers
+            return False
+        return time.monotonic() - max(moment, self._hearing_since) >= self.skip_after
 
     def _hears_anybody(self) -> bool:
         return self.skip_after is not None and time.monotonic() - max(self.heard.values()) <= self.skip_after / 2

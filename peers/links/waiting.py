@@ -80,12 +80,14 @@ class Waiting:
             self._awaited.discard(owner)
             self._lines.pop(owner, None)
             name, seconds = self._routes.cards[owner].name, self._presence.skip_after
-            self._tell(f"going on without {name}, which has been silent for {seconds:g} s")
+            reason = "been silent" if self._presence.is_silent(owner) else "made no progress"
+            self._tell(f"going on without {name}, which has {reason} for {seconds:g} s")
 
     def tell_returns(self) -> None:
         """Name the owners that were left out and are heard again."""
         for owner in sorted(self._skipped):
-            if self._presence.measure_silence(owner) < (self._presence.skip_after or 0) / 2:
+            is_heard = self._presence.measure_silence(owner) < (self._presence.skip_after or 0) / 2
+            if is_heard and not self._presence.is_stalled(owner):
                 self._skipped.remove(owner)
                 self._tell(f"{self._routes.cards[owner].name} is back")
 

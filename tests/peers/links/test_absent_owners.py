@@ -30,6 +30,52 @@ def test_an_absent_owner_is_left_out_and_catches_up(pattern, absent, make_team):
     assert team.run_step(20) == [[1, 2], [0, 2], [0, 1]] and f"{NAMES[absent]} is back" in team.lines[a]
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize("pattern, stalled", [("LCC", 2), ("LCC", 0)], ids=["caller", "keeper of all mailboxes"])
+def test_an_owner_that_stalls_but_stays_connected_is_left_out_until_it_moves(pattern, stalled, make_team):
+    team = make_team(pattern)
+    a, b = present = [k for k in range(3) if k != stalled]
+    team.start_all(skip_after=SKIP_AFTER)
+    team.run_step(0)
+    for step in range(1, 4):
+        assert team.run_step(step, present, may_skip=True) == [[b], [a]]
+    about_it = [line for line in team.lines[a] if NAMES[stalled] in line and not line.startswith("waiting")]
+    assert about_it[-1] == f"going on without {NAMES[stalled]}, which has made no progress for 1 s"
+    assert sum(line.startswith("going on") for line in about_it) == 1
+    for step in range(1, 4):
+        team.run_step(step, [stalled], may_skip=True)
+    wait_until(lambda: not any(team.links[k]._presence.is_absent(stalled) for k in present))
+    assert team.run_step(4, may_skip=True) == [[1, 2], [0, 2], [0, 1]]
+
+
+def test_a_long_round_a_slow_transfer_and_catching_up_are_no_stall(make_team, monkeypatch):
+    team, clock = make_team("CL"), SimpleNamespace(now=0.0)
+    from decentralized.peers.links import mailboxes, presence, routes, transfers
+
+    monkeypatch.setattr(presence, "time", SimpleNamespace(monotonic=lambda: clock.now))
+    store = mailboxes.Mailboxes(team.folder / "own", DIGEST, 2, 1, 0)
+    team.stack.callback(store.close)
+    known = presence.Presence(routes.Routes(team.cards, 1, frozenset()), DIGEST, store, 10)
+
+    def is_skipped(seconds, move=lambda: None, is_awaited=True):
+        begun = clock.now
+        for _ in range(seconds):
+            clock.now += 1
+            known.hear(0), move()
+            if is_awaited:
+                known.watch_progress(0, begun)
+        return known.is_absent(0)
+
+    def send_a_piece():
+        known.transfers.note_reported(0, [transfers.Transfer(0, 1, 10**9, int(clock.now))])
+
+    assert not is_skipped(5) and not is_skipped(100, is_awaited=False) and not is_skipped(9)
+    assert not is_skipped(50, send_a_piece)
+    assert not is_skipped(50, lambda: store.note_position(0, at(int(clock.now))))
+    assert is_skipped(10) and is_skipped(1)
+    assert not is_skipped(1, lambda: store.note_position(0, at(1000)))
+
+
 def test_calls_that_get_no_answer_are_given_up(make_team, monkeypatch):
     team, is_joined = make_team("LLC"), threading.Event()
     team.start_all(skip_after=SKIP_AFTER)
