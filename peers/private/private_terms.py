@@ -5,13 +5,13 @@ Flags are allowed by a list, so a flag that is added to main.py later is refused
 
 from __future__ import annotations
 
-import warnings
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
 from decentralized.peers.private.codebook import Codebook, check_classes, check_codebook, read_codebook
+from decentralized.utils.config.network_defaults import is_published
 from decentralized.utils.errors import UsageError, name_flag
 from decentralized.utils.registry import NETWORKS, load
 from decentralized.utils.user_code import is_own
@@ -92,8 +92,14 @@ def complete_frozen_flags(flags: dict[str, Any], has_classes: bool) -> None:
         takes_texts = getattr(load(NETWORKS, model, "model"), "takes", "") == "texts"
         has_text_flags = bool(flags.keys() & {"text_column", "tokenizer", "context"})
         flags["dataset_name"] = "text" if takes_texts or has_text_flags else "imagefolder"
-    if not flags.get("pretrained", model.startswith(("hf:", "timm:"))):
-        warnings.warn(f"{model} stays frozen with random weights, so it learns little: add --pretrained", stacklevel=2)
+    if "pretrained" in flags or model == "linear":  # which has no frozen layer
+        return
+    if not is_published(model) and not model.startswith("hf:"):
+        raise UsageError(
+            f"--model {model} has no published weights, so the privacy budget would be spent on frozen random ones: "
+            "name a published network, such as resnet18 or hf:NAME, or add --no-pretrained."
+        )
+    flags["pretrained"] = True
 
 
 def check_private_terms(privacy: Privacy, flags: Mapping[str, Any], classes: Sequence[str] | None) -> None:

@@ -17,7 +17,6 @@ from tests.peers.teams import write_images
 pytestmark = [
     pytest.mark.slow,
     pytest.mark.usefixtures("short_runs"),
-    pytest.mark.filterwarnings("ignore:.*stays frozen"),
 ]
 
 
@@ -100,7 +99,7 @@ def test_texts(tmp_path, compare_runs):
     paths = [tmp_path / f"{k}.jsonl" for k in range(3)]
     for k, path in enumerate(paths):
         path.write_text("\n".join(list_lines(k)))
-    flags = "--model transformer --layers 1 --heads 2 --width 8 --context 32 --group_column author"
+    flags = "--model transformer --no-pretrained --layers 1 --heads 2 --width 8 --context 32 --group_column author"
     team = PrivateTeam(tmp_path, paths, flags, classes=classes, epsilon=3)
     lines = list_lines(1)
     versions = [
@@ -116,7 +115,8 @@ def test_texts(tmp_path, compare_runs):
 
 def test_images(tmp_path, compare_runs):
     folders = [write_images(tmp_path / f"images-{k}", ["cat", "dog"], count=5, seed=k) for k in range(3)]
-    team = PrivateTeam(tmp_path, folders, "--model cnn --image_size 8", classes=["cat", "dog"], epsilon=3)
+    flags = "--model cnn --no-pretrained --image_size 8"
+    team = PrivateTeam(tmp_path, folders, flags, classes=["cat", "dog"], epsilon=3)
     file = folders[1] / "cat" / "0.png"
     is_in_training, is_in_test = compare_runs(team, [file.unlink, lambda: file.write_bytes(b"not an image")])
     assert (is_in_training | is_in_test).all()

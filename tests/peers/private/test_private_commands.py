@@ -28,7 +28,7 @@ from tests.peers.teams import NAMES, QUIET, write_images
 TEAM = ["team", "bonn.card", "graz.card", "lyon.card"]
 TABLE = "--epsilon 3 --columns codebook.csv"
 IMAGES = "--epsilon 3 --model resnet18 --pretrained --image_size 32 --classes a b"
-TEXTS = "--epsilon 3 --model transformer --classes a b --dataset_name text"
+TEXTS = "--epsilon 3 --model transformer --no-pretrained --classes a b --dataset_name text"
 
 
 @pytest.fixture
@@ -43,7 +43,6 @@ def folder(tmp_path, monkeypatch):
     return tmp_path
 
 
-@pytest.mark.filterwarnings("ignore:.*stays frozen")
 @pytest.mark.parametrize(
     "flags, cause",
     [
@@ -58,6 +57,7 @@ def folder(tmp_path, monkeypatch):
         (f"{TABLE} --group_column age", "contradicts the codebook"),
         (f"{TABLE} --corrections codebook.csv", "--corrections"),
         ("--epsilon 3 --model resnet18 --pretrained", "needs --classes"),
+        ("--epsilon 3 --model cnn --classes a b", "spent on frozen random ones"),
         (f"{IMAGES} --trainable all", "only the last layer"),
         (f"{IMAGES} --augment crop", "does not cover it"),
         (f"{IMAGES} --model hf:keys", "local file or folder"),
@@ -67,6 +67,16 @@ def folder(tmp_path, monkeypatch):
 def test_a_team_file_that_the_guarantee_does_not_cover_is_not_made(folder, capsys, flags, cause):
     assert cause in refused(capsys, main([*TEAM, *flags.split()]))
     assert not Path("team.json").exists()
+
+
+@pytest.mark.parametrize("flags, pretrained", [
+    ("--model resnet18", True), ("--model resnet50", True),
+    ("--model resnet18 --no-pretrained", False), ("--model cnn --no-pretrained", False), ("--model linear", None),
+])  # fmt: skip
+def test_a_frozen_network_has_published_weights_unless_a_flag_declines_them(folder, capsys, flags, pretrained):
+    assert main([*TEAM, *f"--epsilon 3 --classes a b {flags}".split()]) == 0
+    assert read_team(Path("team.json")).terms.config.get("pretrained") is pretrained
+    assert ("--pretrained True" in capsys.readouterr().out) == bool(pretrained)
 
 
 @pytest.mark.parametrize(
@@ -180,7 +190,6 @@ def test_an_owner_has_its_own_results_and_a_model_file_to_hand_on(tmp_path, caps
 
 
 @pytest.mark.slow
-@pytest.mark.filterwarnings("ignore:.*stays frozen")
 def test_the_model_file_of_images_predicts_as_the_noisy_test_says(tmp_path):
     classes = ["cat", "dog", "eel"]
     folders = [write_images(tmp_path / f"images-{k}", classes, count=40, seed=k) for k in range(2)]
