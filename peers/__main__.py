@@ -196,16 +196,15 @@ def add_team_flags(parser: argparse.ArgumentParser) -> None:
     """Add the flags that a team file records."""
     parser.add_argument("--classes", nargs="+", metavar="NAME", help="all classes, so that owners send no class names")
     parser.add_argument(
-        "--skip_after", type=float, metavar="SECONDS", help="continue without a neighbour that is silent this long. "
-        "One that stalls but stays connected is not skipped, until its process is ended (default: wait, so that faults "
-        "change nothing)",
+        "--skip_after", type=float, metavar="SECONDS", help="continue without a neighbour that makes no progress for "
+        "this long; excludes masks (default: wait, so that faults change nothing)",
     )  # fmt: skip
     parser.add_argument("--no_scores", action="store_true", help="store less on the disk, and give up the scores")
     parser.add_argument(
         "--secure_aggregation",
-        action="store_true",
-        help="make each round one masked sum, so that no owner sees another's update; needs three owners, and is no "
-        "guarantee about a person",
+        action=argparse.BooleanOptionalAction,
+        help="make each round one masked sum, so that no owner sees another's update. This is no guarantee about a "
+        "person (default: from three owners on, unless other flags or the traffic exclude it)",
     )
     parser.add_argument(
         "--epsilon",

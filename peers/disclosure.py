@@ -28,7 +28,7 @@ from decentralized.training.storage.checkpoint import KEEP, count_bytes, snapsho
 from decentralized.training.storage.kept_models import STATES
 from decentralized.utils.args import Config
 from decentralized.utils.errors import UsageError, show_text
-from decentralized.utils.wording import count_noun, format_bytes
+from decentralized.utils.wording import format_bytes
 from decentralized.workers.engines.row_layout import constants_of
 
 NOT_PRIVATE = "privacy   this is not private: messages can reveal your samples ('check --offline' lists them)"
@@ -64,9 +64,8 @@ IN_CORRECTING = (
 )
 JUDGE_SUMS = "sums of the judge's features of your training images, of their products, and by label"
 RISK_OF_JUDGE = (
-    "the total reveals the mean features of each class; an owner can test whether an image is in the others' data, if "
-    "these show no more scenes than the judge has features (768 for DINOv2-small), where similar images are one scene; "
-    "the difference from the sums of another run can expose the images or labels that have changed"
+    "the total reveals the mean features of each class; the difference from the sums of another run can expose the "
+    "images or labels that have changed"
 )
 TWO_OWNERS = "with only two owners, masks hide nothing: each can subtract its own part from the total"
 PLANNED = 200  # rounds that are counted; the others are taken to be like them
@@ -299,42 +298,6 @@ def check_room(job: TeamJob, traffic: Traffic, folder: Path) -> None:
     )
 
 
-def describe_membership_risk(job: TeamJob) -> list[str]:
-    """Return a line if the sums of a ridge regression show another owner who is in this owner's data."""
-    return [] if load_protocol(job.config).has_steps else describe_exposed_samples(job, features=job.samples.shape[0])
-
-
-def describe_exposed_samples(job: TeamJob, features: int) -> list[str]:
-    """Return the same for the sums of so many features."""
-    hidden_samples = len(job.train_ids) + count_covering_samples(job)
-    if hidden_samples > features:
-        return []
-    return [
-        f"privacy   another owner can test whether a given sample is in the data of the rest: these are "
-        f"{hidden_samples:,} samples, for {features:,} features"
-    ]
-
-
-def describe_exposed_scenes(job: TeamJob, scenes: int, features: int) -> list[str]:
-    """Return the same for the sums of a judge, which have a row for each scene. Before it sends them, an owner knows
-    only its own scenes, and the others' images."""
-    if scenes > features:
-        return []
-    line = (
-        f"privacy   your {len(job.train_ids):,} training images show {count_noun(scenes, 'scene')}, for {features:,} "
-        "features: another owner can test whether a given scene is in the data of the rest"
-    )
-    if scenes + count_covering_samples(job) <= features:
-        return [line]
-    return [f"{line}, unless these have more than {features:,} scenes together"]
-
-
-def count_covering_samples(job: TeamJob) -> int:
-    """Return how many samples hide this owner's in a sum, once the largest other owner has subtracted its part."""
-    others = [outline.train for k, outline in job.outlines.items() if k != job.shares[0].owner]
-    return sum(others) - max(others)
-
-
 def describe_dominance(job: TeamJob, team: Team) -> list[str]:
     """Return a line if secure aggregation hardly hides this owner, because the remaining owners weigh so little."""
     if not team.terms.secure_aggregation:
@@ -370,6 +333,5 @@ def describe_agreement(job: TeamJob, team: Team, traffic: Traffic) -> list[str]:
         training_line,
         model_line,
         traffic_line,
-        *describe_membership_risk(job),
         *describe_dominance(job, team),
     ]

@@ -256,9 +256,7 @@ def check_labels(
     features_mF, own_sums = team_judge.compute_own_sums(run, judge, pool, find_phase(owner, REQUEST))
     sent = next((sums for sums in owner.state.sent_sums if sums.judge == judge.digest), None)
     if sent is None:
-        scenes = team_judge.count_scenes(run, features_mF)
-        for line in disclosure.describe_exposed_scenes(owner.job, scenes, features=features_mF.shape[1]):
-            say(line)
+        team_judge.check_sums_hide_images(run, features_mF, pool)
         sent = SentSums(judge.digest, find_phase(owner, REQUEST), TENSORS.width * (own_sums.num_floats + 1))
         owner.state.sent_sums = [*owner.state.sent_sums, sent]
         owner.state.save(owner.run.path)

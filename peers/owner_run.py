@@ -26,6 +26,7 @@ from decentralized.peers.exchange.peer_fleet import PeerFleet
 from decentralized.peers.exchange.pools import LARGEST_RELAYED, Disagreement, LinkedPool, TeamRefusal
 from decentralized.peers.exchange.post import AGREE, FINISH, SCORE, Post
 from decentralized.peers.learning import own_results
+from decentralized.peers.learning.exposed_samples import check_ridge_sums
 from decentralized.peers.learning.old_model import compare_with_old_model
 from decentralized.peers.learning.own_rounds import Owner
 from decentralized.peers.learning.team_job import TeamJob, build_team_job, check_undirected
@@ -35,9 +36,10 @@ from decentralized.peers.links.network_links import NetworkLinks, describe_route
 from decentralized.peers.links.owner_keys import Key
 from decentralized.peers.links.presence import Versions
 from decentralized.peers.links.wire import Version
+from decentralized.peers.masking import NEEDS_ALL_OWNERS
 from decentralized.peers.owner_folder import JOURNAL, MAILBOXES, open_owner_folder
 from decentralized.peers.owner_state import OwnerState
-from decentralized.peers.team_file import NEEDS_ALL_OWNERS, Team, check_gossip, configure_owner, describe_team
+from decentralized.peers.team_file import Team, check_gossip, configure_owner, describe_team
 from decentralized.peers.upgrade import check_team_goes_on, mention_older_version
 from decentralized.training.labels.refit.picked_checks import has_picked_checks
 from decentralized.training.measuring.final_result import add_simple_models, write_model
@@ -239,7 +241,10 @@ def find_absent(team: Team, me: int, names: Sequence[str], folder: Path) -> froz
     if not absent:
         return absent
     if team.terms.secure_aggregation:
-        raise UsageError(f"--secure_aggregation does not allow --without: {NEEDS_ALL_OWNERS}.")
+        raise UsageError(
+            f"a masked run does not allow --without: {NEEDS_ALL_OWNERS}. Wait for that owner, or train with a new "
+            f"team file from 'next --without {' '.join(names)}'."
+        )
     check_gossip(team.terms, "--without")
     if not RunFolder(folder).agreed_path.is_file():
         raise UsageError("the owners have not agreed yet, so --without saves nothing: make a new team file.")
@@ -294,7 +299,11 @@ class OwnerRun:
             self.state.save(self.run.path)
         compare_run_names(pool)
         self.links.run = pool.run
-        return build_team_job(config, [own], pool, self.team.terms.classes)
+        job = build_team_job(config, [own], pool, self.team.terms.classes)
+        has_begun = pool.post.journal.position.phase > AGREE
+        if not load_protocol(config).has_steps and not has_begun:
+            check_ridge_sums(job, pool)
+        return job
 
     def say_agreement(self) -> None:
         """Say once what was agreed, and write it down unless the disk is too small for the run."""

@@ -17,6 +17,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, get_type_hints
 
+from decentralized.peers import masking
 from decentralized.peers.links.owner_keys import Card
 from decentralized.peers.private.private_terms import Privacy, check_private_terms, plan_private_run
 from decentralized.utils.args import Config
@@ -28,7 +29,6 @@ from decentralized.utils.digest import digest_json
 from decentralized.utils.errors import DamagedFile, UsageError, nearest, show_text
 from decentralized.utils.files import parse_json, read_bytes, replaced
 from decentralized.utils.process.shell_words import join_words
-from decentralized.utils.registry import NEIGHBOURS
 from decentralized.utils.stored.checked_json import Positive, Record
 from decentralized.utils.stored.formats import FORMAT, check_format
 from decentralized.utils.user_code import allow, file_of, is_own, short
@@ -59,11 +59,6 @@ REFUSED_VALUES = {
     ("tokenizer", "bpe"): "it would be learned from all owners' texts; use bytes, hf:NAME or a tokenizer.json",
     ("chain_order", "policy"): TOGETHER,
 }
-FEWEST_MASKED_OWNERS = 3
-AVERAGING_ALGORITHMS = ("gossip", "qg", "fedavg", "fedprox", "scaffold", "diloco", "ridge")  # all end a round alike
-# What the flags that can make a round average fewer than all owners must be under --secure_aggregation
-AVERAGING_FLAGS = {"order": "atc", "fraction_fit": 1.0, "absent_workers": 0.0, "lost_messages": 0.0, "recipe": None}
-NEEDS_ALL_OWNERS = "the masks of a sum cancel only with all owners, and a second sum would show the missing update"
 OF_EXECUTION = ("recipe", "channels_last", "batch_parts")  # the team's, though records do not count them as settings
 
 
@@ -78,9 +73,9 @@ class PreviousTeam:
 @dataclass(frozen=True)
 class Terms:
     """Hold all of a team file but the owners. ``id``: makes each file a run of its own; ``config``: the flags that were
-    given; ``files``: the SHA-256 of those that they name; ``classes``: fixed ones; ``skip_after``: seconds of silence
-    after which neighbours go on; ``has_scores``: owners keep what scoring needs; ``secure_aggregation``: rounds are
-    masked sums; ``privacy``: the terms of ``--epsilon``."""
+    given; ``files``: the SHA-256 of those that they name; ``classes``: fixed ones; ``skip_after``: seconds without
+    progress after which neighbours go on; ``has_scores``: owners keep what scoring needs; ``secure_aggregation``:
+    rounds are masked sums (False: the team has declined that); ``privacy``: the terms of ``--epsilon``."""
 
     format: Positive
     id: str
@@ -90,14 +85,14 @@ class Terms:
     skip_after: float | None
     has_scores: bool
     previous: PreviousTeam | None = None
-    secure_aggregation: bool = False
+    secure_aggregation: bool | None = None
     privacy: Privacy | None = None
 
     def record(self) -> dict[str, Any]:
         """Return the terms as the file has them. Newer terms are left out where unused, so older digests stay."""
         record = dataclasses.asdict(self)
         for name in ("previous", "secure_aggregation", "privacy"):
-            if not record[name]:
+            if record[name] is None:
                 del record[name]
         return record
 
@@ -141,15 +136,13 @@ def get_privacy(team: Team) -> Privacy:
 
 def make_team(
     path: Path, cards: Sequence[Card], given: Mapping[str, Any], classes: Sequence[str] | None = None,
-    skip_after: float | None = None, has_scores: bool = True, secure_aggregation: bool = False,
+    skip_after: float | None = None, has_scores: bool = True, secure_aggregation: bool | None = None,
     epsilon: float | None = None,
 ) -> Team:  # fmt: skip
     """Write a team file with the ``given`` flags of main.py. Files are named without their folders."""
     privacy = None
     if epsilon is not None:
         privacy, given, classes = plan_private_run(epsilon, given, classes)
-    elif secure_aggregation:
-        given = choose_complete_graph(given)
     flags, files = record_flags(given)
     terms = Terms(
         format=FORMAT,
@@ -159,21 +152,27 @@ def make_team(
         classes=None if classes is None else list(classes),
         skip_after=skip_after,
         has_scores=has_scores and privacy is None,
-        secure_aggregation=secure_aggregation and privacy is None,  # whose sums are masked in any case
+        secure_aggregation=secure_aggregation,
         privacy=privacy,
     )
-    return write_team_file(path, cards, terms, given)
+    return write_team_file(path, cards, choose_masks(terms, len(cards)), given)
 
 
-def choose_complete_graph(flags: Mapping[str, Any]) -> dict[str, Any]:
-    """Return the flags with ``--mode all`` as the default of an algorithm that averages with neighbours."""
-    return {"mode": "all", **flags} if flags.get("protocol", "gossip") in NEIGHBOURS else dict(flags)
+def choose_masks(terms: Terms, owners: int, was_masked: bool = False) -> Terms:
+    """Return the terms with masks, unless a flag has decided or the team's other choices exclude them."""
+    if terms.privacy is not None:  # whose sums are masked in any case
+        return dataclasses.replace(terms, secure_aggregation=None)
+    if terms.secure_aggregation is not None or masking.find_mask_obstacle(terms.config, terms.skip_after, owners):
+        return terms
+    if masking.is_traffic_too_large(terms.config, owners) and not was_masked:
+        return terms
+    return dataclasses.replace(terms, secure_aggregation=True)
 
 
 def make_next_team(
     path: Path, old: Team, cards: Sequence[Card], without: Sequence[str], given: Mapping[str, Any],
     classes: Sequence[str] | None = None, skip_after: float | None = None, has_scores: bool = True,
-    secure_aggregation: bool = False, epsilon: float | None = None,
+    secure_aggregation: bool | None = None, epsilon: float | None = None,
 ) -> Team:  # fmt: skip
     """Write the team file of the run that follows ``old``. It has the same owners and flags, but for the changes.
 
@@ -192,8 +191,8 @@ def make_next_team(
         return make_next_private_team(path, old, list(cards_by_name.values()), given, classes, skip_after, epsilon)
     if epsilon is not None:
         raise UsageError(f"{old.path} has no --epsilon, and a private run cannot follow it: use the command 'team'.")
-    if secure_aggregation and not old.terms.secure_aggregation:
-        given = choose_complete_graph({"protocol": old.terms.config.get("protocol", "gossip"), **given})
+    if secure_aggregation is None and old.terms.secure_aggregation is False:
+        secure_aggregation = False
     flags, files = record_flags(given)
     kept_files = {name: digest for name, digest in old.terms.files.items() if name not in given}
     terms = dataclasses.replace(
@@ -206,8 +205,9 @@ def make_next_team(
         skip_after=old.terms.skip_after if skip_after is None else skip_after,
         has_scores=old.terms.has_scores and has_scores,
         previous=PreviousTeam(old.digest, old.names),
-        secure_aggregation=old.terms.secure_aggregation or secure_aggregation,
+        secure_aggregation=secure_aggregation,
     )
+    terms = choose_masks(terms, len(cards_by_name), was_masked=bool(old.terms.secure_aggregation))
     old_flags = recorded_fields(str(old.path), {"config": old.terms.config, "execution": {}}, Config)
     for name, value in list_files(old_flags).items():
         if is_own(value):
@@ -368,8 +368,6 @@ def describe_team(team: Team) -> list[str]:
         words += ["--epsilon", f"{terms.privacy.epsilon:g}"]
     elif not terms.has_scores:
         words.append("--no_scores")
-    if terms.secure_aggregation:
-        words.append("--secure_aggregation")
     if terms.classes:
         words += ["--classes", *terms.classes]
     lines = [
@@ -377,6 +375,9 @@ def describe_team(team: Team) -> list[str]:
         f"owners    {', '.join(owners)}",
         f"flags     {show_text(join_words(words), 2000) or 'none'}",
     ]
+    if terms.privacy is None:
+        masks = masking.describe_masks(terms.secure_aggregation, terms.config, terms.skip_after, len(team.cards))
+        lines.append(f"masks     {masks}")
     if terms.previous:
         lines.append(f"follows   team-{terms.previous.digest[:8]}, whose owners keep their test samples")
     return lines
@@ -413,23 +414,12 @@ def check_terms(terms: Terms) -> None:
 
 def check_masked_rounds(terms: Terms, owners: int) -> None:
     """Raise UsageError unless every round of a team with --secure_aggregation or --epsilon is a sum over all owners."""
-    flag = "--epsilon" if terms.privacy else "--secure_aggregation"
-    if terms.skip_after is not None:
-        raise UsageError(f"{flag} does not allow --skip_after: {NEEDS_ALL_OWNERS}.")
     if terms.privacy:
+        if terms.skip_after is not None:
+            raise UsageError(f"--epsilon does not allow --skip_after: {masking.NEEDS_ALL_OWNERS}.")
         check_private_terms(terms.privacy, terms.config, terms.classes)
-        return
-    if owners < FEWEST_MASKED_OWNERS:
-        raise UsageError(f"{flag} needs three owners or more: of two, each can subtract its own update from the sum.")
-    algorithm = terms.config.get("protocol", "gossip")
-    needs_all = f"{flag} needs an algorithm that averages all owners in every round"
-    if algorithm not in AVERAGING_ALGORITHMS:
-        raise UsageError(f"{needs_all}: choose --protocol from {', '.join(AVERAGING_ALGORITHMS)}.")
-    if algorithm in NEIGHBOURS and terms.config.get("mode") != "all":
-        raise UsageError(f"{needs_all}: use --mode all.")
-    for name, needed in AVERAGING_FLAGS.items():
-        if terms.config.get(name, needed) != needed:
-            raise UsageError(f"{needs_all}: remove --{name}.")
+    elif obstacle := masking.find_mask_obstacle(terms.config, terms.skip_after, owners):
+        raise UsageError(f"this team cannot have --secure_aggregation: {obstacle}.")
 
 
 def check_gossip(terms: Terms, why: str) -> None:
@@ -476,6 +466,8 @@ def configure_owner(team: Team, code: Sequence[str], **own_flags: Any) -> Config
             allow(named[value])
         flags[name] = named[value] if is_own(value) else str(path)
     fixed = {"num_workers": len(team.cards), "partition": "natural", "engine": "threads"}
+    if team.terms.secure_aggregation and masking.has_default_graph(flags):
+        fixed["mode"] = "all"
     own = {name: value for name, value in own_flags.items() if value is not None}
     config = make_config(Config, {"batch_parts": 1, **flags, **fixed, **own}, varied=True)
     if team.terms.privacy is not None:

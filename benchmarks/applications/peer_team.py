@@ -45,7 +45,7 @@ def write_team(folder: Path, addresses: Sequence[str], rounds: int) -> list[Path
 
     homes, digits = [folder / f"owner{k}" for k in range(len(addresses))], load_digits()
     cards = [make_key(home.name, address, home / "keys").card for home, address in zip(homes, addresses, strict=True)]
-    make_team(folder / "team.json", cards, FLAGS | {"max_rounds": rounds})
+    make_team(folder / "team.json", cards, FLAGS | {"max_rounds": rounds}, secure_aggregation=False)
     for i, (pixels, digit) in enumerate(zip(digits.images, digits.target, strict=True)):
         path = homes[i % len(homes)] / "images" / str(digit) / f"{i}.png"
         path.parent.mkdir(parents=True, exist_ok=True)

@@ -18,7 +18,9 @@ from torch import Tensor
 from torch.nn.functional import one_hot
 
 from decentralized.peers.exchange.masks import TENSORS
-from decentralized.peers.exchange.pools import LinkedPool
+from decentralized.peers.exchange.pools import LinkedPool, TeamRefusal
+from decentralized.peers.learning.exposed_samples import find_exposure
+from decentralized.peers.learning.team_job import TeamJob
 from decentralized.peers.pruning.pruning_request import Judge, check_judges_work
 from decentralized.training.core.frozen_features import CONSTANT
 from decentralized.training.core.judge_features import compute_features
@@ -67,11 +69,15 @@ def sum_training_images(run: CheckedRun, features_mF: Tensor) -> Sums:
     return Sums.of_samples(merged_mF[:n], targets_nC, weight_m[:n] * task.weights(labels_n).cpu())
 
 
-def count_scenes(run: CheckedRun, features_mF: Tensor) -> int:
-    """Return how many rows these sums have. The frames of a scene are one row, if they have the same label."""
-    job = replace_inputs(run, features_mF).job
-    _, weight_m = merge_frames(job, (torch.arange(len(features_mF)) < len(job.train_ids)).double())
-    return round(float(weight_m.sum()))
+def check_sums_hide_images(run: CheckedRun, features_mF: Tensor, pool: LinkedPool) -> None:
+    """Raise TeamRefusal where these sums would reveal an image. The frames of a scene with one label are one row."""
+    assert isinstance(run.job, TeamJob)
+    n = len(run.job.train_ids)
+    _, weight_m = merge_frames(replace_inputs(run, features_mF).job, (torch.arange(len(features_mF)) < n).double())
+    if exposure := find_exposure(run.job, weight_m[:n].numpy(), features_mF.shape[1], "scenes", pool):
+        raise TeamRefusal(
+            f"the sums of the judge were not sent: {exposure}. Remove --check_with, or train a new run on more images."
+        )
 
 
 def judge_own_labels(run: CheckedRun, name: str, features_mF: Tensor, own: Sums, total: Sums) -> SampleRecord:

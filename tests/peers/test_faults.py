@@ -34,7 +34,7 @@ def make_team(folder, flags=FLAGS, count=3, **terms):
 
 @pytest.mark.ci_every(3)
 @pytest.mark.slow
-@pytest.mark.parametrize("flags", [FLAGS, f"{FLAGS} --protocol scaffold", "--model mlp --protocol ridge"])
+@pytest.mark.parametrize("flags", [FLAGS, f"{FLAGS} --protocol scaffold", "--model linear --protocol ridge"])
 def test_owners_that_are_killed_at_every_point_of_every_state_end_with_the_same_bits(tmp_path, flags):
     team, seen = make_team(tmp_path, flags), set()
 
@@ -124,7 +124,7 @@ def test_scores_are_exact_where_one_end_or_both_leave_out_an_exchange(tmp_path, 
 @pytest.mark.slow
 @pytest.mark.parametrize("phase, step", [(TRAIN, 13), (FINISH, 0), (SCORE, 3)])
 def test_the_others_finish_without_an_owner_that_never_returns(tmp_path, phase, step):
-    team = make_team(tmp_path)
+    team = make_team(tmp_path, secure_aggregation=False)
 
     def leave(k, moment, place, messages, senders):
         if k == 2 and place[:2] == (phase, step):
@@ -174,7 +174,7 @@ def test_an_owner_that_greets_from_a_new_folder_is_noticed(tmp_path):
 
 @pytest.mark.slow
 def test_scores_survive_a_kill_while_the_journal_is_cleared_and_a_later_loss_of_an_owner(tmp_path, monkeypatch):
-    team, delete_before = make_team(tmp_path), Journal.delete_before
+    team, delete_before = make_team(tmp_path, secure_aggregation=False), Journal.delete_before
 
     def delete_one(journal, place):
         monkeypatch.setattr(Journal, "delete_before", delete_before)

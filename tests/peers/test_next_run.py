@@ -50,7 +50,7 @@ def test_owners_keep_their_test_samples_among_more_and_sorted_rows(tmp_path, bar
 
 def test_an_owner_corrects_an_image_to_a_class_that_only_the_other_has(tmp_path):
     folders = [write_images(tmp_path / name, name, count=15, seed=k) for k, name in enumerate(("ab", "bc"))]
-    team = SmallTeam(tmp_path, folders, "--model mlp --protocol ridge --trainable head")
+    team = SmallTeam(tmp_path, folders, "--model mlp --epochs 1 --trainable head")
     old = team.finish("train")[0]
     assert load(old.run.label_check_path)["review"]["names"] == ["a", "b", "c"]
     changed, dropped = (old.job.dataset.sources[i] for i in old.job.train_ids[:2])

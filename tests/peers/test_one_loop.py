@@ -41,7 +41,7 @@ def test_owners_that_never_communicate_claim_no_consensus(tmp_path):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("flags", [SGD, "--model mlp --protocol ridge"])
+@pytest.mark.parametrize("flags", [SGD, "--model linear --protocol ridge"])
 def test_the_check_of_labels_names_the_owner_and_needs_no_kept_model(tmp_path, flags):
     team = make_team(tmp_path, flags)
 

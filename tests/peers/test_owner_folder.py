@@ -59,15 +59,14 @@ def test_the_advice_for_a_full_disk_fits_an_owner(number, tmp_path, monkeypatch)
 
 
 @pytest.mark.slow
-def test_the_estimate_counts_a_frozen_network_and_few_samples_are_warned_of(tmp_path, bare_results):
+def test_the_estimate_counts_a_frozen_network(tmp_path, bare_results):
     (tmp_path / "net.py").write_text(WIDE)
     code = [f"{tmp_path}/net.py:build"]
-    team = SmallTeam(tmp_path, [make_patients(k) for k in range(3)], f"--protocol ridge --model {code[0]}")
+    team = SmallTeam(tmp_path, [make_patients(k, 80) for k in range(3)], f"--protocol ridge --model {code[0]}")
     owner = team.finish("train", code=code, flags={"compare_alone": None})[1]
     estimate = disclosure.estimate_traffic(owner.job, owner.fleet, team.team, is_scored=True).stored
     size = sum(path.stat().st_size for path in owner.run.path.rglob("*"))
     assert 8e6 < size < estimate < 1.3 * size
-    assert "for 100 features" in disclosure.describe_membership_risk(owner.job)[0]
     assert [Routes(team.team.cards, k, frozenset()).count_kept_directions() for k in range(3)] == [6, 0, 0]
 
 

@@ -53,7 +53,8 @@ def test_gossip_on_a_table_with_its_defaults(tmp_path):
     (3, "--protocol scaffold"), (3, "--protocol chained"),
 ])  # fmt: skip
 def test_every_algorithm(tmp_path, count, flags):
-    check_same_bits(SmallTeam(tmp_path, [make_patients(k) for k in range(count)], f"{SGD} --batch_size 32 {flags}"))
+    tables = [make_patients(k) for k in range(count)]
+    check_same_bits(SmallTeam(tmp_path, tables, f"{SGD} --batch_size 32 {flags}", secure_aggregation=False))
 
 
 @pytest.mark.slow
@@ -91,7 +92,7 @@ def test_images_with_batch_norm_dropout_and_augmentation(tmp_path):
 @pytest.mark.slow
 @pytest.mark.parametrize("flags", ["", pytest.param("--class_weights balanced", marks=pytest.mark.slow)])
 def test_ridge_is_one_masked_sum(tmp_path, flags):
-    team = SmallTeam(tmp_path, [make_patients(k) for k in range(3)], f"--model mlp --protocol ridge {flags}")
+    team = SmallTeam(tmp_path, [make_patients(k) for k in range(3)], f"--model linear --protocol ridge {flags}")
     owners, simulated = team.finish("train", "score"), team.simulate()
     assert len(owners[0].post.journal.list_places(1)) == 1 and len(team.read_models()) == 1
     assert all(torch.equal(owner.fleet.rows_RD[0], simulated.fleet.rows_RD[0]) for owner in owners)

@@ -1,4 +1,6 @@
-"""With --secure_aggregation no owner sends its row, and the results are those of the simulation."""
+"""A team masks its rounds wherever it can. No owner then sends its row, and the results are those of the simulation."""
+
+import json
 
 import numpy as np
 import pytest
@@ -8,7 +10,8 @@ from decentralized.peers.exchange.masked_rounds import read_mean_weights
 from decentralized.peers.exchange.masks import TENSORS
 from decentralized.peers.exchange.peer_fleet import PeerFleet
 from decentralized.peers.exchange.post import TRAIN
-from decentralized.peers.team_file import make_next_team
+from decentralized.peers.links.owner_keys import make_key
+from decentralized.peers.team_file import configure_owner, describe_team, make_next_team, make_team, read_team
 from decentralized.utils.errors import UsageError
 from tests.peers.teams import Killed, SmallTeam, make_patients, write_images
 from tests.peers.test_same_bits import SGD, check_same_bits
@@ -19,8 +22,19 @@ pytestmark = [
 ]
 
 
-def make_masked_team(folder, flags=SGD, count=3, **terms):
-    return SmallTeam(folder, [make_patients(k) for k in range(count)], flags, secure_aggregation=True, **terms)
+def make_masked_team(folder, flags=SGD):
+    return SmallTeam(folder, [make_patients(k) for k in range(3)], flags)
+
+
+@pytest.fixture(scope="module")
+def cards(tmp_path_factory):
+    folder = tmp_path_factory.mktemp("keys")
+    return [make_key(f"owner{k}", None if k else "127.0.0.1:7400", folder).card for k in range(17)]
+
+
+def read_line(team):
+    [line] = [line for line in describe_team(read_team(team.path)) if line.startswith("masks ")]
+    return line
 
 
 @pytest.fixture
@@ -49,10 +63,10 @@ def test_models_and_scores_have_the_bits_of_the_simulation(tmp_path, no_open_row
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("flags", ["--model cnn --epochs 1 --batch_size 8", "--model mlp --protocol ridge"])
+@pytest.mark.parametrize("flags", ["--model cnn --epochs 1 --batch_size 8", "--model linear --protocol ridge"])
 def test_images(tmp_path, no_open_rows, flags):
-    folders = [write_images(tmp_path / f"images-{k}", ["cat", "dog"], seed=k) for k in range(3)]
-    team = SmallTeam(tmp_path, folders, flags, secure_aggregation=True)
+    folders = [write_images(tmp_path / f"images-{k}", ["cat", "dog"], count=25, seed=k) for k in range(3)]
+    team = SmallTeam(tmp_path, folders, flags)
     team.finish("train", "score")
     simulated = team.simulate()
     assert len(team.read_models()) == 1
@@ -74,39 +88,78 @@ def test_a_round_is_one_masked_sum_that_survives_a_kill_and_changes_next_to_noth
     owners = team.finish("train", watch=watch)
     assert len(sent) == team.runs[1].stage1.read_result().rounds
     assert all(np.median(np.abs(TENSORS.decode(TENSORS.unpack(message)))) > 1e6 for message in sent.values())
-    plain = SmallTeam(tmp_path / "plain", [make_patients(k) for k in range(3)], f"{SGD} --mode all").simulate()
+    plain = SmallTeam(tmp_path / "plain", team.paths, f"{SGD} --mode all", secure_aggregation=False).simulate()
     assert torch.allclose(owners[0].fleet.rows_RD, plain.ending.model_1D, atol=1e-6)
 
 
-@pytest.mark.parametrize(
-    "flags, count, terms, cause",
-    [
-        ("", 2, {}, "three owners or more"),
-        ("--mode ring", 3, {}, "use --mode all"),
-        ("--protocol d2", 3, {}, "choose --protocol from"),
-        ("--order cta", 3, {}, "remove --order"),
-        ("--lost_messages 0.1", 3, {}, "remove --lost_messages"),
-        ("--protocol fedavg --fraction_fit 0.5", 3, {}, "remove --fraction_fit"),
-        ("", 3, {"skip_after": 5}, "does not allow --skip_after"),
-    ],
-)
-def test_teams_that_do_not_average_all_are_refused(tmp_path, flags, count, terms, cause):
+@pytest.mark.parametrize("flags, count, growth", [
+    ({}, 3, 2), ({}, 16, 15), ({"mode": "all"}, 17, 2), ({"protocol": "fedavg", "model": "resnet50"}, 8, 2),
+    ({"model": "resnet18"}, 4, 3), ({"model": "resnet18", "trainable": "head"}, 8, 7),
+])  # fmt: skip
+def test_a_new_team_is_masked_and_says_what_that_costs(tmp_path, cards, flags, count, growth):
+    team = make_team(tmp_path / "team.json", cards[:count], flags)
+    assert team.terms.secure_aggregation
+    assert f"sends {growth} times as many bytes, and no owner can leave" in read_line(team)
+
+
+@pytest.mark.parametrize("flags, count, terms, cause", [
+    ({}, 2, {}, "of two owners"),
+    ({"mode": "ring"}, 4, {}, "--mode all"),
+    ({"protocol": "d2"}, 3, {}, "a --protocol that averages all"),
+    ({"order": "cta"}, 3, {}, "--order prevents"),
+    ({"lost_messages": 0.1}, 3, {}, "--lost_messages prevents"),
+    ({"recipe": "skewed"}, 3, {}, "--recipe prevents"),
+    ({"protocol": "fedavg", "fraction_fit": 0.5}, 3, {}, "--fraction_fit prevents"),
+    ({}, 3, {"skip_after": 5}, "--skip_after leaves owners out"),
+])  # fmt: skip
+def test_a_choice_that_excludes_masks_is_named_and_contradicts_the_flag(tmp_path, cards, flags, count, terms, cause):
+    team = make_team(tmp_path / "team.json", cards[:count], flags, **terms)
+    assert not team.terms.secure_aggregation
+    assert cause in read_line(team) and "Your neighbours see your parameters" in read_line(team)
     with pytest.raises(UsageError, match=cause):
-        make_masked_team(tmp_path, flags, count, **terms)
+        make_team(tmp_path / "asked.json", cards[:count], flags, secure_aggregation=True, **terms)
 
 
-def test_no_owner_can_be_left_out_and_the_next_run_stays_masked(tmp_path):
-    team = make_masked_team(tmp_path)
-    [error] = team.run("train", owners=[0], without=["lyon"])
-    assert "does not allow --without" in str(error)
-    assert make_next_team(tmp_path / "next.json", team.team, [], [], {}).terms.secure_aggregation
-    with pytest.raises(UsageError, match="three owners or more"):
-        make_next_team(tmp_path / "two.json", team.team, [], ["lyon"], {})
+@pytest.mark.parametrize("flags, count", [({}, 17), ({"model": "resnet18"}, 5)])
+def test_costly_masks_need_the_flag_and_then_stay(tmp_path, cards, flags, count):
+    team = make_team(tmp_path / "team.json", cards[:count], flags)
+    assert f"off: they would send {count - 1} times" in read_line(team)
+    asked = make_next_team(tmp_path / "asked.json", team, [], [], {}, secure_aggregation=True)
+    assert make_next_team(tmp_path / "next.json", asked, [], [], {}).terms.secure_aggregation
+
+
+def test_the_next_team_decides_anew_unless_masks_were_declined(tmp_path, cards):
+    def follow(old, new_cards=(), without=(), **flags):
+        return make_next_team(tmp_path / "next.json", old, new_cards, without, flags)
+
+    masked = make_team(tmp_path / "team.json", cards[:3], {})
+    assert follow(masked, protocol="fedavg").terms.secure_aggregation
+    two = follow(masked, without=["owner2"])
+    assert "off: of two owners" in read_line(two)
+    assert follow(two, cards[2:4]).terms.secure_aggregation
+    declined = read_team(make_team(tmp_path / "open.json", cards[:4], {}, secure_aggregation=False).path)
+    assert "off: the team has chosen --no-secure_aggregation" in read_line(follow(declined))
+
+
+def test_a_stored_team_file_without_masks_keeps_its_ring(tmp_path, cards):
+    masked = make_team(tmp_path / "team.json", cards[:4], {})
+    record = json.loads(masked.path.read_text())
+    del record["secure_aggregation"]
+    masked.path.write_text(json.dumps(record | {"format": 18}))
+    stored = read_team(masked.path)
+    assert [configure_owner(team, ()).mode for team in (masked, stored)] == ["all", "ring"]
+    assert "off: this team file was made without them" in read_line(stored)
+    assert make_next_team(tmp_path / "next.json", stored, [], [], {}).terms.secure_aggregation
+
+
+def test_no_owner_can_be_left_out(tmp_path):
+    [error] = make_masked_team(tmp_path).run("train", owners=[0], without=["lyon"])
+    assert "does not allow --without" in str(error) and "'next --without lyon'" in str(error)
 
 
 def test_an_owner_that_dominates_the_sum_is_told(tmp_path, capsys):
     tables = [make_patients(0, 300), make_patients(1, 300), make_patients(2, 20)]
-    SmallTeam(tmp_path, tables, f"{SGD} --protocol fedavg", secure_aggregation=True).finish()
+    SmallTeam(tmp_path, tables, f"{SGD} --protocol fedavg").finish()
     assert capsys.readouterr().err.count("masks hide little of your update") == 2
 
 

@@ -163,7 +163,7 @@ def test_masks_that_do_not_cancel_are_noticed(tmp_path, monkeypatch):
 
 @pytest.mark.slow
 def test_a_damaged_stored_contribution_is_not_sent(tmp_path):
-    team = make_team(tmp_path, "--model mlp --protocol ridge")
+    team = make_team(tmp_path, "--model linear --protocol ridge")
     sent_places = []
 
     def damage(k, moment, place, messages, senders):

@@ -59,7 +59,7 @@ def check_one_model_and_right_scores(team):
 
 @pytest.mark.ci_every(3)
 @pytest.mark.parametrize(
-    "flags", ["--epochs 2", "--model mlp --protocol ridge", "--model cnn_smooth --epochs 1 --protocol scaffold"]
+    "flags", ["--epochs 2", "--model linear --protocol ridge", "--model cnn_smooth --epochs 1 --protocol scaffold"]
 )
 @in_own_process
 def test_a_gpu_beside_two_cpus(flags):

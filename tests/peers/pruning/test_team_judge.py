@@ -422,11 +422,8 @@ def test_check_lists_what_a_judge_sends(tmp_path, monkeypatch, capsys):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("scenes, frames, warning", [
-    (18, 5, "your 90 training images show 18 scenes, for 48 features: another owner can test whether a given scene"),
-    (90, 1, None),
-])  # fmt: skip
-def test_the_privacy_warning_counts_scenes_before_the_sums_leave(tmp_path, monkeypatch, scenes, frames, warning):
+@pytest.mark.parametrize("scenes, frames, is_refused", [(18, 5, True), (30, 1, False)])
+def test_the_sums_of_too_few_scenes_do_not_leave(tmp_path, monkeypatch, scenes, frames, is_refused):
     for k in range(3):
         folder = write_owner(tmp_path / f"images{k}", k, lambda scene: 0, is_checked=True, scenes=scenes)
         for path in list(folder.glob("train/*/*")):
@@ -434,11 +431,11 @@ def test_the_privacy_warning_counts_scenes_before_the_sums_leave(tmp_path, monke
                 pixels = np.random.default_rng([k, frame, int(path.stem.split("_")[1])]).integers(0, 255, (8, 8, 3))
                 Image.fromarray(pixels.astype("uint8")).save(path.with_stem(f"{path.stem[:-1]}{frame}"))
     team = train_owners(tmp_path, [None] * 3, checked=(0, 1, 2))
-    events = []
+    sent = []
     add_ridge_sums = owner_pruning.add_ridge_sums
-    monkeypatch.setattr(owner_pruning, "say", events.append)
-    monkeypatch.setattr(owner_pruning, "add_ridge_sums", lambda *parts: events.append("sent") or add_ridge_sums(*parts))
-    team.finish(ask(**RELABEL))
-    warnings = [place for place, line in enumerate(events) if "given scene" in line]
-    assert len(warnings) == (3 if warning else 0)
-    assert all(warning in events[place] and events[place + 1] == "sent" for place in warnings)
+    monkeypatch.setattr(owner_pruning, "add_ridge_sums", lambda *parts: sent.append(parts) or add_ridge_sums(*parts))
+    outcomes = team.run(ask(**RELABEL))
+    refusals = [one for one in outcomes if "no more training scenes than there are features (48)" in str(one)]
+    assert (len(refusals), len(sent)) == ((3, 0) if is_refused else (0, 3))
+    if is_refused:
+        team.finish(ask(wrong_labels="relabel"))

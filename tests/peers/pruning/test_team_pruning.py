@@ -196,7 +196,7 @@ def test_bad_requests_are_one_line(tmp_path, monkeypatch, capsys, flags, terms, 
 @pytest.mark.slow
 @pytest.mark.parametrize("flags, reason", [
     ("--label_column pulse --epochs 1", "single-label"),
-    ("--protocol ridge", "ridge"),
+    ("--protocol ridge --model linear", "ridge"),
     ("--protocol local --epochs 1", "no averaged model"),
 ])  # fmt: skip
 def test_unsuitable_runs_are_refused_without_the_others(tmp_path, flags, reason):
