@@ -56,7 +56,6 @@ from decentralized.training.labels.checked_run import has_photographs
 from decentralized.training.labels.label_check import judge_in_two_fits
 from decentralized.training.labels.sample_record import SampleRecord
 from decentralized.training.measuring.final_result import write_model
-from decentralized.training.measuring.run_length import get_asked_epochs
 from decentralized.training.protocols import find_derivative_obstacle, load_protocol
 from decentralized.training.storage.known_judges import find_entry
 from decentralized.training.trainer import Trainer
@@ -201,7 +200,7 @@ def run_pruning(owner: OwnerRun, pruning: Pruning, requests: Mapping[int, Reques
         notes += lines
 
     # 3. Train stage 2 and its controls, unless stage 1 stands for them.
-    epochs = get_asked_epochs(read_result(owner.run.stage1))
+    epochs = read_result(owner.run.stage1)["epochs"]
     models, controls = [model_1D], {}
     trainings = plan_trainings(job, epochs, pruning, selection, counts_N, corrected)
     for place, training in enumerate(trainings):

@@ -40,7 +40,7 @@ from decentralized.peers.masking import NEEDS_ALL_OWNERS
 from decentralized.peers.owner_folder import JOURNAL, MAILBOXES, open_owner_folder
 from decentralized.peers.owner_state import OwnerState
 from decentralized.peers.team_file import Team, check_gossip, configure_owner, describe_team
-from decentralized.peers.upgrade import check_team_goes_on, mention_older_version
+from decentralized.peers.upgrade import check_rounds_go_on, check_team_goes_on, mention_older_version
 from decentralized.training.labels.refit.picked_checks import has_picked_checks
 from decentralized.training.measuring.final_result import add_simple_models, write_model
 from decentralized.training.measuring.observers import check_logs
@@ -272,6 +272,7 @@ class OwnerRun:
         derive_secret = partial(derive_mask_secret, team, key)
         all_owners = LinkedPool(Post(names, me, links, journal), derive_secret, team.terms.format)
         self.job = self._agree(all_owners, config, own)
+        check_rounds_go_on(self.job, run.stage1)
         self.post = Post(names, me, links, journal, without)
         self.pool = LinkedPool(self.post, derive_secret, team.terms.format)
         self.pool.run = all_owners.run

@@ -7,6 +7,8 @@ journal: the owners cannot replay it alone, so they go on only where this versio
     format 18               goes on
     format 17               goes on, unless it has --amp
     formats 8 to 16         refused
+
+Up to format 18, the last round was a full one even if it went beyond --epochs. A training that began so is refused too.
 """
 
 from __future__ import annotations
@@ -15,10 +17,13 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, Protocol
 
+from decentralized.training.core.prepared_job import Job
+from decentralized.training.protocols import has_whole_rounds
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.shell_words import quote_word
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.formats import FORMAT
+from decentralized.utils.stored.upgrade import is_older, read_run_config
 
 FIRST_CONTINUED = 17
 FIRST_ALIKE = 18  # from this format on, --amp and prunings are as in this version
@@ -55,6 +60,19 @@ def check_team_goes_on(team: Team, folder: Path | None = None) -> None:
         f"prunings still open. Make a new team file with 'python -m decentralized peers next {quote_word(team.path)}'; "
         f"to start from a finished model, add --weights {model_path}."
     )
+
+
+def check_rounds_go_on(job: Job, stage: RunFolder) -> None:
+    """Raise UsageError where an older version has begun this training with rounds that go beyond its epochs."""
+    if has_whole_rounds(job) or not stage.has_run:
+        return
+    record = read_run_config(stage.config_path)
+    if is_older(record):
+        raise UsageError(
+            f"the run {stage.path} is of format {record['format']}, whose last round went beyond --epochs, so it "
+            "cannot go on. Its results still open. Let all owners use the version that began it, or make a new team "
+            "file with 'next'."
+        )
 
 
 def is_older_team(team_format: int) -> bool:

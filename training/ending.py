@@ -47,9 +47,7 @@ class Trainer(Protocol):
     totals: Totals
     run_dir: Path
     notes: dict[str, Any]
-    epochs: float
     done: int
-    rounds: int
     lead: bool
     shared: bool
     stopped: bool
@@ -57,6 +55,8 @@ class Trainer(Protocol):
     has_consensus: bool
     sees_all_workers: bool
 
+    @property
+    def epochs(self) -> float: ...
     def model(self) -> Tensor: ...
     def count_costs(self, event: Round) -> None: ...
     def write_state(self, folder: str, state: dict[str, Any], keep: int | None, more: dict | None) -> None: ...
@@ -81,8 +81,7 @@ def end_run(trainer: Trainer, models: FinalModels | None, notes: Mapping[str, An
         models=models,
         test=test,
         totals=trainer.totals,
-        epochs=trainer.epochs * trainer.done / trainer.rounds,
-        asked_epochs=trainer.config.epochs * trainer.done / trainer.rounds,
+        epochs=trainer.epochs,
         rounds=trainer.done,
         rounds_trained=rounds_trained,
         is_stopped_early=trainer.stopped,

@@ -16,8 +16,6 @@ from decentralized.networks.own_outputs import find_selected_output
 from decentralized.training.core.data_split import find_direction
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.core.validation_set import say_unused_fraction
-from decentralized.training.measuring.run_length import count_true_epochs
-from decentralized.training.protocols import load_protocol
 from decentralized.training.setup.adaptation import describe_adaptation
 from decentralized.training.setup.build import describe
 from decentralized.training.setup.mixed_precision import estimate_time_factor, suggest_amp
@@ -223,7 +221,7 @@ def describe_training(job: Job, rounds: int) -> str:
         line = "one model on all samples"
     elif config.num_workers > 1 and asks_graph(config):
         line += f" (graph: {config.mode})"
-    epochs = float(f"{count_true_epochs(job, load_protocol(config)):.4g}")
+    epochs = float(f"{config.epochs:.4g}")
     line += f", {count_noun(epochs, 'epoch')} in {count_noun(rounds, 'round')}"
     if config.loss:
         line += f", loss {config.loss}"

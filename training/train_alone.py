@@ -13,7 +13,6 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from decentralized.training.measuring.run_length import get_asked_epochs
 from decentralized.training.runner import train_run
 from decentralized.training.storage.same_run import check_comparable
 from decentralized.training.storage.stored_run import read_run_record
@@ -36,7 +35,7 @@ def train_baselines(config: Config, summary: dict[str, Any], run_dirs: list[Path
     if not wants_baseline(config):
         return
     if config.compare_alone is None:
-        if not distributed.run_on_rank_0(partial(is_trained_unasked, run_dirs, get_asked_epochs(summary))):
+        if not distributed.run_on_rank_0(partial(is_trained_unasked, run_dirs, summary["epochs"])):
             if not config.quiet and distributed.rank() == 0:
                 say(
                     "the workers are not also trained alone, because that would double the work: --compare_alone adds "
@@ -48,7 +47,7 @@ def train_baselines(config: Config, summary: dict[str, Any], run_dirs: list[Path
         alone = dataclasses.replace(
             config, protocol="local", seed=seed, seeds=1, resume=True, overwrite=False, ledger=None, order="atc",
             aggregation="mean", byzantine=None, on_bad_worker="stop", finetune=0, patience=0,
-            epochs=get_asked_epochs(summary), max_rounds=None, restarts=tuple(stored["config"].get("restarts", ())),
+            epochs=summary["epochs"], max_rounds=None, restarts=tuple(stored["config"].get("restarts", ())),
             photo_augment=stored["config"].get("photo_augment"),
         )  # fmt: skip
         with guard_baseline("each worker alone"), within("each worker alone"), count_time(CONTROLS):

@@ -37,7 +37,7 @@ from decentralized.training.measuring.round_losses import (
 )
 from decentralized.training.measuring.run_end import FinalModels, Totals
 from decentralized.training.participants import Participants, find_participants
-from decentralized.training.protocols import Round
+from decentralized.training.protocols import Round, count_epochs
 from decentralized.training.protocols.links import BEST_ROUND
 from decentralized.training.run_start import update_execution, write_record
 from decentralized.training.storage import checkpoint, kept_models
@@ -89,7 +89,6 @@ class Trainer:
         self.sees_all_workers = self.participants.sees_all_workers
         self.protocol = self.participants.load_protocol(job)
         self.rounds = self.protocol.rounds(job)
-        self.epochs = run_length.count_true_epochs(job, self.protocol)
         self.stop_after = min(self.rounds, self.config.max_rounds or self.rounds)
         if is_finished is None:
             is_finished = self.participants.run_on_lead(lambda: is_run_finished(run_dir, self.stop_after))
@@ -123,6 +122,11 @@ class Trainer:
         self._late = LateLosses(self.fleet.device)
         self._writes = WriteQueue()
         self._last_checkpoint = time.monotonic()
+
+    @property
+    def epochs(self) -> float:
+        """Return the epochs that the rounds so far amount to."""
+        return count_epochs(self.job, self.protocol, self.done)
 
     def run(self) -> None:
         """Train all remaining rounds."""
@@ -179,7 +183,7 @@ class Trainer:
         loss, results = validate()
         line = {
             "round": self.done,
-            "epoch": self.epochs * self.done / self.rounds,
+            "epoch": self.epochs,
             "lr": lr,
             "train_loss": sum(self._losses) / len(self._losses) if self._losses else None,
             **results,

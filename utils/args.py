@@ -248,7 +248,8 @@ class GraphFlags:
     )
     local_steps: int = flag(
         1, help="number of training steps that a worker makes before it averages with others (algorithms with a server "
-        "use --local_epochs instead)", check=POSITIVE, common=True, when=(algorithm_flags.IN_STEPS, STEPS),
+        "use --local_epochs instead). The last round has only the steps that are left", check=POSITIVE, common=True,
+        when=(algorithm_flags.IN_STEPS, STEPS),
     )
     final_average: bool = flag(
         False, help="after the last round, give every worker the average of all workers' models, regardless of the "

@@ -11,7 +11,6 @@ Legend: C coalitions, N institutions, R rows, D floats a row.
 
 from __future__ import annotations
 
-import math
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from itertools import accumulate, combinations
@@ -22,7 +21,7 @@ from torch import Tensor
 
 from decentralized.data.core.batches import Batches
 from decentralized.training.core.prepared_job import Job
-from decentralized.training.protocols import RoundPlan, load_protocol, local_epoch_steps, train_round
+from decentralized.training.protocols import RoundPlan, load_protocol, local_epoch_steps, measure_rounds, train_round
 from decentralized.training.protocols.ridge import Ridge
 from decentralized.training.setup.build import check_batch_norm
 from decentralized.training.setup.privacy import by_chance
@@ -96,8 +95,9 @@ def train_coalitions(
         weights_Mn=job.sample_weights_n[None],
         privacy=job.privacy,
     )
-    steps_R = local_epoch_steps(job)[member_R]
-    rounds = max(1, math.ceil(config.epochs / config.local_epochs))
+    full_steps_R = local_epoch_steps(job)[member_R]
+    lengths = measure_rounds(job, protocol)
+    rounds = lengths.count
     last = min(rounds, config.max_rounds or rounds)
     job.warn_of_schedule(rounds, last)
     stops = [EarlyStopping(config.patience, config.min_delta) for _ in coalitions]
@@ -108,9 +108,10 @@ def train_coalitions(
         for c in going:
             active_R[first[c] : first[c + 1]] = 1
         rows = active_R.nonzero()[:, 0].tolist()
+        steps_R = local_epoch_steps(job, lengths.measure_round(r))[member_R]
         plan = RoundPlan(
-            steps_N=steps_R * active_R, first_N=steps_R * r, lr=job.learning_rate(r, rounds), mixing=mixing, messages=0,
-            seconds=0.0, reset=() if config.keep_momentum else tuple(rows),
+            steps_N=steps_R * active_R, first_N=full_steps_R * r, lr=job.learning_rate(r, rounds), mixing=mixing,
+            messages=0, seconds=0.0, reset=() if config.keep_momentum else tuple(rows),
         )  # fmt: skip
         before_D = fleet.rows_RD[first[-2]].clone() if watch is not None else None
         train_round(fleet, plan)

@@ -17,11 +17,11 @@ import numpy as np
 from torch import Tensor
 
 from decentralized.training.core.prepared_job import Job
-from decentralized.training.protocols import local_epoch_steps
+from decentralized.training.protocols import has_whole_rounds
 from decentralized.training.scoring.stage1 import sheet_of
 from decentralized.training.setup.build import build
 from decentralized.training.setup.execution import autocast_of
-from decentralized.training.setup.privacy import check_accountant, spent
+from decentralized.training.setup.privacy import check_accountant, spent, steps_made
 from decentralized.training.storage.application_folder import begin_results, open_results, run_seeds
 from decentralized.utils.config.fields import where
 from decentralized.utils.config.parser import Given
@@ -72,7 +72,7 @@ def value_data(config: ValuationConfig, folder: Path) -> dict[str, Any]:
     if any(name in OF_SAMPLES and not why_not(name, job, has_truth) for name in config.valuations or VALUATIONS):
         import_zarr()
     check_layer(job, config.feature_layer)
-    job.identity = begin_results(config, folder, job.identity)
+    job.identity = begin_results(config, folder, job.identity, has_whole_rounds(job))
 
     path = folder / "valuation.json"
     stored = read_record(path, "methods")["methods"] if path.exists() else {}
@@ -98,7 +98,7 @@ def value_data(config: ValuationConfig, folder: Path) -> dict[str, Any]:
         "methods": methods,
     }
     if config.dp_noise is not None:
-        record["privacy"] = spent(job, study.grand.trained[0] * local_epoch_steps(job))
+        record["privacy"] = spent(job, steps_made(job, study.grand.trained[0]))
     write_json(path, record)
     write_values(study, folder / "values.zarr", list(stored))
 

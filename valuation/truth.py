@@ -9,7 +9,6 @@ Legend: N institutions, O orders, C coalitions, D floats a row.
 
 from __future__ import annotations
 
-import math
 import time
 from collections.abc import Mapping, Sequence
 from math import comb
@@ -21,6 +20,7 @@ import torch
 from torch import Tensor
 
 from decentralized.training.core.prepared_job import Job
+from decentralized.training.protocols import load_protocol
 from decentralized.training.remote.cluster import completed
 from decentralized.training.remote.job_files import Recipe
 from decentralized.utils.errors import UsageError
@@ -132,6 +132,6 @@ def coalitions(job: Job, work: dict[str, Any]) -> list[dict[str, Any]]:
     if not ordered:
         raise UsageError(f"coalitions must be lists of 'members', in order, from 0 to {N - 1}.")
     tests = job.once("institution tests", lambda: institution_tests(job))
-    rounds = math.ceil(job.config.epochs / job.config.local_epochs)  # at most
+    rounds = load_protocol(job.config).rounds(job)  # at most
     with bar(len(given) * rounds, f"training {len(given)} coalitions", "round", job.config.quiet) as ticks:
         return trained_here(job, [tuple(members) for members in given], tests, ticks.update)

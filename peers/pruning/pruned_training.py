@@ -25,6 +25,7 @@ from decentralized.peers.learning.own_rounds import Owner
 from decentralized.peers.learning.team_job import TeamJob
 from decentralized.peers.pruning.own_choice import Selection, list_kept_ids
 from decentralized.peers.pruning.pruning_request import Pruning
+from decentralized.peers.upgrade import check_rounds_go_on
 from decentralized.pruning.stage2 import stage2_plan
 from decentralized.pruning.stage2.stage2_course import Basis, mix_start
 from decentralized.pruning.stage2.stage2_plan import Training
@@ -33,6 +34,7 @@ from decentralized.training.core.run_identity import identify_run
 from decentralized.training.trainer import Trainer
 from decentralized.utils.registry import AUTO, Share
 from decentralized.utils.stored.checked_json import Positive
+from decentralized.utils.stored.folder_reader import RunFolder
 
 
 @dataclass(frozen=True)
@@ -125,6 +127,7 @@ def shorten_job(job: TeamJob, kept_ids: Tensor, counts_N: Sequence[int], setting
 
 def train_pruned(job: TeamJob, pool: LinkedPool, phase: int, folder: Path, notes: dict[str, Any]) -> Tensor:
     """Make the remaining rounds in this phase of the journal, and return the team's model [1, D]."""
+    check_rounds_go_on(job, RunFolder(folder))
     fleet = cast(PeerFleet, job.make_fleet())
     fleet.may_skip = False  # a skipped round would count for or against the pruning
     trainer = Trainer(job, folder, notes=notes, participants=Owner(fleet, pool, is_scored=False), is_finished=False)

@@ -8,7 +8,6 @@ from pathlib import Path
 from typing import Any
 
 from decentralized.pruning.stage2.stage2_course import Basis, Course, plan_course
-from decentralized.training.measuring.run_length import get_asked_epochs
 from decentralized.training.scoring.own_methods import list_own_options
 from decentralized.training.scoring.stage1 import FinishedRun
 from decentralized.utils.config.conditions import list_takers, select_taken
@@ -20,7 +19,7 @@ def read_basis(stage1: FinishedRun) -> Basis:
     config = stage1.config
     return Basis(
         stage1.job,
-        trained_epochs=get_asked_epochs(stage1.summary),
+        trained_epochs=stage1.summary["epochs"],
         is_continued=config.is_continued,
         stage2_epochs=config.stage2_epochs,
         has_controls=config.control,

@@ -40,7 +40,6 @@ from decentralized.training.labels.record_store import load_record
 from decentralized.training.labels.refit.picked_checks import has_picked_checks
 from decentralized.training.measuring.final_result import measure_lead
 from decentralized.training.measuring.guessing import is_guessing
-from decentralized.training.measuring.run_length import get_asked_epochs
 from decentralized.training.scoring.own_methods import describe_formula
 from decentralized.training.scoring.reliability import doubt_pruning_scores
 from decentralized.training.scoring.stage1 import FinishedRun, Stage1
@@ -211,8 +210,8 @@ def describe_training_change(stage1: FinishedRun) -> dict[str, Any]:
     course = resolve_course(stage1)
     if course.is_continued:
         changes["is_continued"] = True
-    if course.is_continued or course.epochs not in (None, get_asked_epochs(stage1.summary)):
-        changes["epochs"] = [get_asked_epochs(stage1.summary), course.epochs]
+    if course.is_continued or course.epochs not in (None, stage1.summary["epochs"]):
+        changes["epochs"] = [stage1.summary["epochs"], course.epochs]
     elif not config.stage2_epochs and (epochs := config.changes_for_model_b.get("epochs")):
         changes["epochs"] = [config.epochs, epochs]  # also equal ones: with other batches, the rounds differ
     if config.model_B and config.model_B != config.model:

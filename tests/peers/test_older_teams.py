@@ -162,6 +162,23 @@ def test_other_samples_of_an_older_run_are_refused_with_advice_for_a_team(tmp_pa
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("local_steps, is_refused", [(1000, True), (1, False)])
+def test_an_older_run_is_refused_if_its_last_round_went_beyond_its_epochs(tmp_path, local_steps, is_refused):
+    flags = f"--model linear --epochs 2 --local_steps {local_steps}"
+    team = SmallTeam(tmp_path, [make_patients(k) for k in range(2)], flags)
+    team.finish("train")
+    team.finish("train")  # a run of this version goes on
+    for run in team.runs:
+        record = load(run.stage1.config_path)
+        record["execution"]["rules"] = record["format"] = 18
+        run.stage1.config_path.write_text(json.dumps(record))
+    exchanges = []
+    outcomes = team.run("score", watch=lambda *seen: exchanges.append(seen))
+    assert ["went beyond --epochs" in str(outcome) for outcome in outcomes] == [is_refused] * 2
+    assert bool(exchanges) != is_refused
+
+
+@pytest.mark.slow
 def test_a_new_team_stores_nothing_of_older_formats(tmp_path):
     team = SmallTeam(tmp_path, [make_patients(k) for k in range(2)], "--model linear --epochs 1")
     team.finish("train")

@@ -8,10 +8,9 @@ import pytest
 
 import decentralized as dl
 from decentralized import main, main_pruned
-from decentralized.visualization.reading.run_rows import find_runs
-from tests.command import arguments, load, metrics, refused, summary, train
+from tests.command import arguments, load, refused, summary, train
 
-LENGTH = re.compile(r"warning: .*(?:instead of|vanishes early|never reached|counts evaluations).*: use (.*)")
+LENGTH = re.compile(r"warning: .*(?:vanishes early|never reached|counts evaluations).*: use (.*)")
 
 
 def list_remedies(folder, capsys, flags, name):
@@ -23,14 +22,6 @@ def list_remedies(folder, capsys, flags, name):
 @pytest.mark.parametrize(
     "flags",
     [
-        "--local_steps 30",
-        "--local_steps 4",
-        "--protocol diloco --local_steps 30",
-        "--protocol local --local_steps 30",
-        "--protocol fedavg --local_epochs 5",
-        "--protocol scaffold --local_epochs 1.5",
-        "--protocol chained --local_epochs 5",
-        "--protocol fedasync --local_epochs 5 --buffer_size 3",
         "--scheduler exponential --epochs 10",
         "--scheduler multistep --milestones 1 2 --epochs 10",
         "--protocol fedavg --scheduler exponential --epochs 10",
@@ -55,21 +46,6 @@ def test_the_remedy_ends_a_warning_on_the_length_or_the_schedule(tmp_path, capsy
 )  # fmt: skip
 def test_an_ordinary_run_gets_no_such_warning(tmp_path, capsys, flags):
     assert list_remedies(tmp_path, capsys, flags, "run")[1] == []
-
-
-def test_records_and_tables_have_the_true_length(tmp_path):
-    stage = train(tmp_path, "--local_steps", "30")
-    assert (summary(stage)["epochs"], summary(stage)["asked_epochs"], metrics(stage)[-1]["epoch"]) == (10, 2, 10)
-    assert [row.config["epochs"] for row in find_runs(tmp_path)] == [10]
-
-
-@pytest.mark.slow
-def test_a_short_stage_2_with_long_rounds_is_warned_of(tmp_path, capsys):
-    flags = "--local_steps 6 --pruning_algorithm random --stage2_epochs 1".split()
-    assert main_pruned.main(arguments(tmp_path, *flags)) == 0
-    [remedy] = re.findall("stage 2 trains 2 epochs instead of 1.*: train stage 1 with (.*)", capsys.readouterr().err)
-    assert main_pruned.main(arguments(tmp_path, *flags, *remedy.split(), name="mended")) == 0
-    assert "instead of 1," not in capsys.readouterr().err
 
 
 @pytest.mark.parametrize("word", ["prune_ratio", "pruning_rate", "drop_fraction"])

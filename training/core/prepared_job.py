@@ -161,7 +161,11 @@ class Job:
     @property
     def total_steps(self) -> int:
         """Local steps of the whole run (each worker's)."""
-        return math.ceil(self.config.epochs * self.steps_per_epoch)
+        return self.count_steps(self.config.epochs)
+
+    def count_steps(self, epochs: float) -> int:
+        """Return the local steps that each worker makes in so many epochs."""
+        return math.ceil(epochs * self.steps_per_epoch)
 
     def learning_rate(self, r: int, total_rounds: int) -> float:
         """The schedule at round r, a pure function."""

@@ -18,7 +18,6 @@ from decentralized.data.core.batches import FeatureSamples
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.labels.label_noise import OtherOwners
 from decentralized.training.measuring.evaluation_plan import is_large_run
-from decentralized.training.measuring.run_length import get_asked_epochs
 from decentralized.training.protocols import load_protocol
 from decentralized.training.scoring.score_cache import locate_folds
 from decentralized.training.scoring.stage1 import FinishedRun
@@ -101,7 +100,7 @@ def has_brief_check(run: FinishedRun) -> bool:
     half as much as that training, and judge no better (docs/measurements/labels-results.md)."""
     job = run.job
     is_frozen = isinstance(job.samples, FeatureSamples)  # the models read stored features, which costs little
-    is_short = get_asked_epochs(run.summary) <= SHORT_TRAINING and load_protocol(job.config).has_steps
+    is_short = run.summary["epochs"] <= SHORT_TRAINING and load_protocol(job.config).has_steps
     return has_photographs(job) and is_short and not is_frozen
 
 
@@ -113,7 +112,7 @@ def choose_judging_rounds(run: FinishedRun) -> list[int]:
         last = run.summary["rounds"]
         return sorted({math.ceil(last / 4), last})  # choose_rounds has both, so their models are kept
     rounds = choose_rounds(run.summary["rounds"])
-    is_costly = is_large_run(job) and get_asked_epochs(run.summary) <= SHORT_TRAINING
+    is_costly = is_large_run(job) and run.summary["epochs"] <= SHORT_TRAINING
     if is_costly and job.dataset.checks is None:
         return sorted(rounds[::-2][:3])
     return rounds

@@ -71,7 +71,6 @@ class RunEnd:
     rounds: after which the models are; fewer than ``rounds_trained`` where ``--patience`` went back to the best round
     consensus_distance: None where the other workers' models are not known
     notes: further entries of the summary, which replace those of the same name
-    asked_epochs: the length as the flags count it; whole rounds can make ``epochs`` larger
     """
 
     models: FinalModels
@@ -83,7 +82,6 @@ class RunEnd:
     is_stopped_early: bool
     consensus_distance: float | None
     notes: Mapping[str, Any]
-    asked_epochs: float | None = None
 
     def summarize(self, job: Job) -> dict[str, Any]:
         """Return the entries that every summary.json has."""
@@ -109,8 +107,6 @@ class RunEnd:
             **job.decisions,
             **self.notes,
         }
-        if self.asked_epochs not in (None, self.epochs):
-            summary["asked_epochs"] = self.asked_epochs
         if not self.models.has_consensus:
             summary["model_of_worker"] = self.models.worker
         return summary

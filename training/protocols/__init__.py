@@ -22,6 +22,7 @@ from __future__ import annotations
 
 import dataclasses
 import inspect
+import math
 import reprlib
 from abc import ABC, abstractmethod
 from collections.abc import Iterator
@@ -37,6 +38,7 @@ from decentralized.attribution.trajectory import Step
 from decentralized.communication.linear_round import Line, LinearRound, Lines, check_sources
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.protocols.links import average_without, is_final_average
+from decentralized.training.protocols.round_lengths import RoundLengths
 from decentralized.utils.args import Config
 from decentralized.utils.config.algorithm_flags import is_robust
 from decentralized.utils.config.conditions import asks_graph, check_options
@@ -190,9 +192,9 @@ class Protocol(ABC):
     def rounds(self, job: Job) -> int:
         """Return how many rounds the run has."""
 
-    def count_needed_rounds(self, job: Job) -> float:
-        """Return the rounds that ``--epochs`` amount to, before they are rounded up."""
-        return self.rounds(job)
+    def count_needed_rounds(self, job: Job, epochs: float) -> float:
+        """Return how many full rounds so many epochs take. The result may be a fraction."""
+        return self.rounds(job) * epochs / job.config.epochs
 
     @abstractmethod
     def plan(self, job: Job, r: int) -> RoundPlan:
@@ -341,8 +343,41 @@ def finished(fleet: Fleet, plan: RoundPlan, done: int, loss_R: Tensor) -> Round:
     )
 
 
-def local_epoch_steps(job: Job) -> Tensor:
+def fit_rounds(job: Job, protocol: Protocol) -> RoundLengths:
+    """Return the rounds that end exactly at each of ``--restarts``, and at ``--epochs``."""
+    ends = (*job.config.restarts, job.config.epochs)
+    return RoundLengths.from_ends([protocol.count_needed_rounds(job, epochs) for epochs in ends])
+
+
+def measure_rounds(job: Job, protocol: Protocol) -> RoundLengths:
+    """Return the lengths of a run's rounds. If a subclass has its own number of rounds, all of them are full."""
+    lengths = fit_rounds(job, protocol)
+    rounds = protocol.rounds(job)
+    return lengths if lengths.count == rounds else RoundLengths((rounds,))
+
+
+def count_epochs(job: Job, protocol: Protocol, rounds: int) -> float:
+    """Return the epochs that the first so many rounds of a run amount to."""
+    lengths = measure_rounds(job, protocol)
+    if rounds == lengths.count:
+        return float(job.config.epochs)
+    return job.config.epochs * lengths.measure_first(rounds) / sum(lengths.parts)
+
+
+def has_whole_rounds(job: Job) -> bool:
+    """Return whether rounding the rounds up, as versions up to format 18 did, would add nothing to a run."""
+    protocol = load_protocol(job.config)
+    ends = [protocol.count_needed_rounds(job, epochs) for epochs in (*job.config.restarts, job.config.epochs)]
+    return all(math.isclose(end, math.ceil(end)) for end in ends)
+
+
+def local_epoch_steps(job: Job, length: float = 1) -> Tensor:
     """Return the local steps [N] that ``--local_epochs`` passes over each worker's own shard take. Pruned samples
-    count, so that stage 2 makes as many steps as stage 1. Each worker makes a step at least."""
+    count, so that stage 2 makes as many steps as stage 1. Each worker makes a step at least.
+
+    ``length``: of the round, as a share of a full one."""
     steps_N = -(-job.whole_N // job.whole_N.clamp(max=job.config.batch_size))
-    return (job.config.local_epochs * steps_N.double()).ceil().long()
+    steps_N = job.config.local_epochs * steps_N.double()
+    if length < 1:
+        steps_N = (length * steps_N).round(decimals=6).clamp(min=1)  # an error of rounding must not add a step
+    return steps_N.ceil().long()

@@ -5,15 +5,13 @@ Legend: N workers.
 
 from __future__ import annotations
 
-import math
-
 import numpy as np
 import torch
 from scipy import sparse
 from scipy.sparse.csgraph import shortest_path
 
 from decentralized.training.core.prepared_job import Job
-from decentralized.training.protocols import Protocol, RoundPlan, local_epoch_steps
+from decentralized.training.protocols import Protocol, RoundPlan, fit_rounds, local_epoch_steps, measure_rounds
 from decentralized.training.protocols.recurrence import Carried
 from decentralized.utils.args import Config
 from decentralized.utils.random import permutations
@@ -35,11 +33,11 @@ class Chained(Protocol):
 
     def rounds(self, job: Job) -> int:
         """Return the number of hops; N of them with E local epochs each are E epochs."""
-        return max(1, math.ceil(self.count_needed_rounds(job)))
+        return fit_rounds(job, self).count
 
-    def count_needed_rounds(self, job: Job) -> float:
-        """Return these rounds before they are rounded up."""
-        return job.config.epochs * job.config.num_workers / job.config.local_epochs
+    def count_needed_rounds(self, job: Job, epochs: float) -> float:
+        """Return how many full hops so many epochs take."""
+        return epochs * job.config.num_workers / job.config.local_epochs
 
     def workers_at_once(self, config: Config) -> int:
         """Return 1: the worker of this hop."""
@@ -62,7 +60,8 @@ class Chained(Protocol):
         N, worker, clock = job.config.num_workers, worker_at(job, r), job.virtual_time
         epoch_steps_N = local_epoch_steps(job)
         steps_N = torch.zeros(N, dtype=torch.int64)
-        steps_N[worker] = epoch_steps_N[worker]
+        length = measure_rounds(job, self).measure_round(r)
+        steps_N[worker] = local_epoch_steps(job, length)[worker]
         hand_on = sparse.csr_array((np.ones(N), np.full(N, worker), np.arange(N + 1)), shape=(N, N))
         alone = N == 1
         return RoundPlan(

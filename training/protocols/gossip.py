@@ -11,7 +11,6 @@ Legend: N workers, P trainable floats, E messages.
 from __future__ import annotations
 
 import dataclasses
-import math
 import warnings
 from functools import cached_property
 
@@ -24,7 +23,7 @@ from decentralized.communication.graph_files import ROW_SUM_TOLERANCE
 from decentralized.communication.linear_round import Line, Lines, Nonlinear, averaging
 from decentralized.communication.mixing_weights import metropolis_hastings
 from decentralized.training.core.prepared_job import Job
-from decentralized.training.protocols import Protocol, RoundPlan
+from decentralized.training.protocols import Protocol, RoundPlan, fit_rounds, measure_rounds
 from decentralized.training.protocols.links import choose_exchange, is_final_average
 from decentralized.training.protocols.recurrence import Carried
 from decentralized.utils.args import Config
@@ -49,11 +48,17 @@ class Gossip(Protocol):
 
     def rounds(self, job: Job) -> int:
         """Return as many rounds as ``epochs`` take; an epoch is ceil(n / (N B)) steps."""
-        return math.ceil(self.count_needed_rounds(job))
+        return fit_rounds(job, self).count
 
-    def count_needed_rounds(self, job: Job) -> float:
-        """Return these rounds before they are rounded up."""
-        return job.total_steps / job.config.local_steps
+    def count_needed_rounds(self, job: Job, epochs: float) -> float:
+        """Return how many full rounds so many epochs take."""
+        return job.count_steps(epochs) / job.config.local_steps
+
+    def list_steps(self, job: Job, r: int) -> range:
+        """Return the numbers of the local steps of round r: ``--local_steps`` of them, or those that are left."""
+        lengths = measure_rounds(job, self)
+        first, end = (round(lengths.measure_first(rounds) * job.config.local_steps) for rounds in (r, r + 1))
+        return range(first, end)
 
     def mixing(self, job: Job, r: int) -> sparse.csr_array | None:
         """Return the matrix [N, N] with which the workers average in round r, or None if they send no messages.
@@ -80,8 +85,10 @@ class Gossip(Protocol):
     def plan(self, job: Job, r: int) -> RoundPlan:
         """Return the plan of round r: every worker trains, and averages with its neighbours."""
         config, clock = job.config, job.virtual_time
-        steps_N = torch.full((config.num_workers,), config.local_steps)
-        first_N, computing = r * steps_N, float(clock.compute_N(steps_N.numpy()).max())
+        steps = self.list_steps(job, r)
+        steps_N = torch.full((config.num_workers,), len(steps))
+        first_N = torch.full_like(steps_N, steps.start)
+        computing = float(clock.compute_N(steps_N.numpy()).max())
         lr, W = job.learning_rate(r, self.rounds(job)), self.mixing(job, r)
         steps_N = steps_N * job.once("has samples", lambda: torch.tensor([len(shard) > 0 for shard in job.shards]))
         sent = W
@@ -177,7 +184,7 @@ class QuasiGlobalMomentum(Gossip):
 
     def after(self, job: Job, r: int, W: sparse.csr_array, lr: float) -> Lines:
         """Average, and remember the move."""
-        mu, per_move = job.config.qg_momentum, per_rate(lr) / job.config.local_steps
+        mu, per_move = job.config.qg_momentum, per_rate(lr) / len(self.list_steps(job, r))
         return (
             Line("rows", rows=W),
             Line("momentum", momentum_before=mu, before=(1 - mu) * per_move, rows=-(1 - mu) * per_move),

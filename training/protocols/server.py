@@ -12,7 +12,6 @@ Legend: N workers, T rounds, B of them, M replicas, D floats a row.
 from __future__ import annotations
 
 import heapq
-import math
 from collections.abc import Iterator
 from dataclasses import dataclass
 
@@ -23,7 +22,16 @@ from torch import Tensor
 
 from decentralized.communication.linear_round import Line, Lines
 from decentralized.training.core.prepared_job import Job
-from decentralized.training.protocols import Protocol, Round, RoundPlan, finished, local_epoch_steps, train_round
+from decentralized.training.protocols import (
+    Protocol,
+    Round,
+    RoundPlan,
+    finished,
+    fit_rounds,
+    local_epoch_steps,
+    measure_rounds,
+    train_round,
+)
 from decentralized.training.protocols.gossip import per_rate
 from decentralized.training.protocols.recurrence import Carried
 from decentralized.utils.args import Config
@@ -51,12 +59,12 @@ class FedAvg(Protocol):
 
     def rounds(self, job: Job) -> int:
         """Return epochs / (E share): a round gives E epochs to the sampled share of the data."""
-        return max(1, math.ceil(self.count_needed_rounds(job)))
+        return fit_rounds(job, self).count
 
-    def count_needed_rounds(self, job: Job) -> float:
-        """Return these rounds before they are rounded up."""
+    def count_needed_rounds(self, job: Job, epochs: float) -> float:
+        """Return how many full rounds so many epochs take."""
         share = count_sampled_workers(job.config) / job.config.num_workers
-        return job.config.epochs / (job.config.local_epochs * share)
+        return epochs / (job.config.local_epochs * share)
 
     def workers_at_once(self, config: Config) -> int:
         """Return how many workers are sampled."""
@@ -88,7 +96,8 @@ class FedAvg(Protocol):
         """Let the sampled workers train E epochs from the server's model; then all rows become their average."""
         config, clock = job.config, job.virtual_time
         chosen_N, epoch_steps_N = self.samples_of(job)[r], local_epoch_steps(job)
-        steps_N, workers = epoch_steps_N * chosen_N, chosen_N.nonzero()[:, 0].numpy()
+        length = measure_rounds(job, self).measure_round(r)
+        steps_N, workers = local_epoch_steps(job, length) * chosen_N, chosen_N.nonzero()[:, 0].numpy()
         lr, row_bytes = job.learning_rate(r, self.rounds(job)), self.message_bytes(job)
         broadcast = average_of(job, workers)
         return RoundPlan(
@@ -306,11 +315,11 @@ class FedAsync(Protocol):
 
     def rounds(self, job: Job) -> int:
         """Return as many updates as N workers need for the epochs, K arrivals each."""
-        return max(1, math.ceil(self.count_needed_rounds(job)))
+        return fit_rounds(job, self).count
 
-    def count_needed_rounds(self, job: Job) -> float:
-        """Return these rounds before they are rounded up."""
-        arrivals = job.config.epochs * job.config.num_workers / job.config.local_epochs
+    def count_needed_rounds(self, job: Job, epochs: float) -> float:
+        """Return how many full updates so many epochs take."""
+        arrivals = epochs * job.config.num_workers / job.config.local_epochs
         return arrivals / job.config.buffer_size
 
     def workers_at_once(self, config: Config) -> int:
@@ -331,10 +340,15 @@ class FedAsync(Protocol):
                 "at the same time."
             )
 
+        lengths = measure_rounds(job, self)
+
         def advance(version: int, before: Arrivals) -> Arrivals:
             queue, visits_N = before.queue.copy(), before.visits_N.copy()
             arrived = [heapq.heappop(queue) for _ in range(config.buffer_size)]
             now = arrived[-1][0]
+            if (length := lengths.measure_round(version)) < 1:  # the same workers, but they are done earlier
+                saved_N = clock.compute_N((local_epoch_steps(job) - local_epoch_steps(job, length)).numpy()).tolist()
+                now = max(before.update.time, *(arrival - saved_N[k] for arrival, k, _ in arrived))
             update = Update(
                 workers=tuple(k for _, k, _ in arrived),
                 staleness=tuple(version - trained for _, _, trained in arrived),
@@ -354,9 +368,10 @@ class FedAsync(Protocol):
         """Let the workers train that arrive with update r: a worker's training is simulated when it arrives."""
         before, update = self.update(job, r - 1), self.update(job, r)
         epoch_steps_N = local_epoch_steps(job)
+        round_steps_N = local_epoch_steps(job, measure_rounds(job, self).measure_round(r))
         steps_N, first_N = torch.zeros_like(epoch_steps_N), torch.zeros_like(epoch_steps_N)
         for k, visits in zip(update.workers, update.visits, strict=True):
-            steps_N[k], first_N[k] = epoch_steps_N[k], visits * epoch_steps_N[k]
+            steps_N[k], first_N[k] = round_steps_N[k], visits * epoch_steps_N[k]
         return RoundPlan(
             steps_N=steps_N,
             first_N=first_N,

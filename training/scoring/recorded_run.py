@@ -29,7 +29,7 @@ from decentralized.networks.own_outputs import scale_head
 from decentralized.training.core.final_pass import attach_network, compute_pass, load_pass
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.measuring.evaluation_plan import is_large_run
-from decentralized.training.protocols import check_differentiable, find_derivative_obstacle, load_protocol
+from decentralized.training.protocols import check_differentiable, count_epochs, find_derivative_obstacle, load_protocol
 from decentralized.training.scoring.training_draw import draw_training_samples
 from decentralized.training.storage import checkpoint
 from decentralized.training.storage.kept_models import choose_rounds, read_model
@@ -83,7 +83,7 @@ class RecordedRun:
         least = int(self._protocol.has_steps)  # a round in which all workers are absent still has its beginning and end
         self.first_step = [0, *accumulate(max(least, self._plan(r).num_steps) for r in range(rounds))]
         self.num_steps = self.first_step[-1]
-        self.epochs = job.config.epochs * rounds / self._protocol.rounds(job)
+        self.epochs = count_epochs(job, self._protocol, rounds)
         self.memory_limit = memory_limit
         self.run_dir = run_dir
         self._checked_rounds: dict[int, int] = {}  # by step: rounds whose stored state a replay has yet to meet

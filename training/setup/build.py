@@ -228,7 +228,8 @@ def build_on_split(
 def schedule_restarts(job: Job) -> Job:
     """Return the job with the rounds at which ``--restarts`` come."""
     count_rounds = load_protocol(job.config).rounds
-    shorter = (dataclasses.replace(job.config, epochs=epochs, restarts=()) for epochs in job.config.restarts)
+    ends = job.config.restarts
+    shorter = (dataclasses.replace(job.config, epochs=epochs, restarts=ends[:k]) for k, epochs in enumerate(ends))
     restarts = [count_rounds(dataclasses.replace(job, config=one, _kept={})) for one in shorter]
     return dataclasses.replace(job, restarts=restarts, _kept={})
 

@@ -81,7 +81,7 @@ def run_seeds(work: Callable[[C, Path], R], config: C, folder: Path) -> list[R]:
     return run_each(run_seed, range(config.seed, config.seed + config.seeds))
 
 
-def begin_results(config: Config, folder: Path, identity: Identity) -> Identity:
+def begin_results(config: Config, folder: Path, identity: Identity, has_whole_rounds: bool = True) -> Identity:
     """Write config.json, or raise :class:`UsageError` where the stored one names other data. Return the identity under
     which the results are stored. Results that ``--overwrite`` replaces are deleted here, after everything that could
     refuse the new ones."""
@@ -89,6 +89,8 @@ def begin_results(config: Config, folder: Path, identity: Identity) -> Identity:
     if config.overwrite and any(replaced.rglob(RunFolder.config_path.name)):
         shutil.rmtree(replaced)
     if RunFolder(folder).has_run:
+        if not has_whole_rounds and is_older(read_run_config(RunFolder(folder).config_path)):
+            raise refuse_older_results(folder, "this version ends the last round at --epochs")
         return match_results(folder, identity)
     announce_older_record(config)
     folder.mkdir(parents=True, exist_ok=True)

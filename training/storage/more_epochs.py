@@ -2,8 +2,8 @@
 
 The run becomes one of that length, which everybody reads as any other: config.json says so, and its checkpoints belong
 to it. Where the learning rates so far are those of the longer run, its result is the one that it would have had from
-the start. Elsewhere the schedule begins anew, which ``--restarts`` records. The run as it was stays beside it, in
-epochs-<E>/, with what was computed from it.
+the start. Elsewhere, and after a short last round, the schedule begins anew, which ``--restarts`` records. The run as
+it was stays beside it, in epochs-<E>/, with what was computed from it.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ import shutil
 from pathlib import Path
 
 from decentralized.training.core.prepared_job import Job
-from decentralized.training.protocols import load_protocol
+from decentralized.training.protocols import load_protocol, measure_rounds
 from decentralized.training.setup.build import change_length, describe
 from decentralized.training.storage import checkpoint
 from decentralized.training.storage.checkpoint import bind_states
@@ -56,13 +56,16 @@ def lengthen_run(job: Job, run_dir: Path, epochs: float) -> Job:
     check_same_training(run_dir, job)
     longer = change_length(job, epochs, config.restarts)
     before, now = ([one.learning_rate(r, protocol.rounds(one)) for r in range(rounds)] for one in (job, longer))
-    if before != now or config.final_average:  # which is made at the end of each part
+    ends_short = measure_rounds(job, protocol).measure_round(rounds - 1) < 1
+    is_restarted = before != now or ends_short or config.final_average  # only a part ends short, or with an average
+    if is_restarted:
         longer = change_length(job, epochs, (*config.restarts, float(config.epochs)))
     pruned = [stage.path for stage in RunFolder(run_dir).parent.list_stages() if stage.is_stage2]
     beside = [*list_derived_files(run_dir), *pruned]
     distributed.run_on_rank_0(lambda: _lengthen(run_dir, kept, beside, job, longer))
     if distributed.rank() == 0:
-        how = "" if before == now else f"; the {config.scheduler} learning rate schedule restarts"
+        is_felt = is_restarted and (config.scheduler != "constant" or config.warmup_step > 1)
+        how = f"; the {config.scheduler} learning rate schedule restarts" if is_felt else ""
         say(f"continuing {run_dir} from epoch {config.epochs:g}{how}; the earlier result is kept in {kept}")
     return longer
 

@@ -68,6 +68,14 @@ def upgrade_network_name(name: str, stored_format: int) -> str:
     return "resnet9_pooled" if name == "resnet9_smooth" and stored_format <= 6 else name
 
 
+def upgrade_length(config: Json, summary: Mapping[str, Any]) -> Json:
+    """Return the settings of a finished run with its true length. Up to format 18, the last round was a full one even
+    if it went beyond the ``asked_epochs``."""
+    if "asked_epochs" not in summary:
+        return config
+    return config | {"epochs": round(config["epochs"] * summary["epochs"] / summary["asked_epochs"], 2)}
+
+
 def upgrade_comparison(path: Path, stored: Json) -> Json:
     """Return a comparison with what format 1 did not record: the folders of its ``runs`` and, over several seeds,
     ``algorithm`` and ``ratio``."""

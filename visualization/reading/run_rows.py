@@ -22,7 +22,7 @@ from decentralized.utils.stored.pruning_sentences import KEEPING_ALL, UNSCORED, 
 from decentralized.utils.stored.run_files import PathLike, read_json
 from decentralized.utils.stored.run_result import Metric
 from decentralized.utils.stored.stage_folders import seeds_of, stages_of
-from decentralized.utils.stored.upgrade import upgrade_test_corrections
+from decentralized.utils.stored.upgrade import upgrade_length, upgrade_test_corrections
 from decentralized.utils.user_code import parse_options
 from decentralized.visualization.drawing.measures import setting_text
 from decentralized.visualization.reading.stage_groups import group_stages, is_control
@@ -158,8 +158,8 @@ def read_row(label: str, folder: Path, stages: Sequence[RunFolder]) -> Row:
         config["kept"] = round(statistics.mean(read_settings(stage)[0]["kept"] or 1.0 for stage in stages), 3)
     earlier_costs = [stage.read_earlier_costs() for stage in stages if stage.is_finished]
     results = [result for stage in stages if (result := stage.read_result())]
-    if results and "asked_epochs" in (summary := next(s for s in stages if s.is_finished).read_summary()):
-        config["epochs"] = round(config["epochs"] * summary["epochs"] / summary["asked_epochs"], 2)  # the true length
+    if results:
+        config = upgrade_length(config, next(stage for stage in stages if stage.is_finished).read_summary())
     metric = vars(results[0].metric if results else Metric(""))
     values = [float(one.value) for one in results if one.value is not None and one.metric.name == metric["name"]]
 
