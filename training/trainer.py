@@ -95,10 +95,10 @@ class Trainer:
         self.is_finished = is_finished
         self.snapshot_every = checkpoint.snapshot_interval(self.rounds) if snapshots else None
         self.fleet: Fleet = self.participants.make_fleet(job)
-        self.stopping = EarlyStopping(self.config.patience, self.config.min_delta)
+        self.stopping = EarlyStopping(evaluation_plan.count_patience(job, self.protocol), self.config.min_delta)
         self.shared = self.protocol.shared
         self.has_consensus = self.protocol.has_consensus(job)
-        every = self.config.eval_every or self.protocol.evaluate_every
+        every = evaluation_plan.choose_interval(job, self.protocol)
         workers = self.config.num_workers if self.sees_all_workers and not self.shared else 0
         has_test_curve = self.sees_all_workers and self.has_consensus
         self._curve_ids = evaluation_plan.choose_curve_samples(job) if has_test_curve else torch.arange(0)
@@ -227,7 +227,7 @@ class Trainer:
             self._record()
             self.participants.introduce_run(self.job, self.rounds, self.run_dir)
             self.job.warn_of_schedule(self.rounds, self.stop_after)
-            for surprise in run_length.list_surprises(self.job, self.protocol, self.evaluations.every, self.is_stage2):
+            for surprise in run_length.list_surprises(self.job, self.protocol, self.is_stage2):
                 warnings.warn(surprise, stacklevel=2)
             for leftover in self.run_dir.rglob(".*.tmp"):  # of a kill while writing
                 leftover.unlink()

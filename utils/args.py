@@ -344,7 +344,8 @@ class ScheduleFlags:
         None, help="stop after N rounds. The learning rate still follows the schedule of the full run", check=POSITIVE,
     )
     patience: int = flag(
-        0, help="stop early after N evaluations without a lower validation loss (0: never stop early)",
+        0, help="stop early after N epochs without a lower validation loss (0: never stop early). If a round or "
+        "--eval_every is longer than an epoch, the run stops at the first evaluation after these N epochs",
         check=NOT_NEGATIVE,
     )
     min_delta: float = flag(

@@ -46,7 +46,8 @@ def test_gossip_on_a_table_with_its_defaults(tmp_path):
 @pytest.mark.parametrize("count, flags", [
     (4, "--final_average --local_steps 2"), (3, "--order cta"), (4, "--mode exponential --class_weights balanced"),
     (5, "--mode all"), (4, "--lost_messages 0.3 --absent_workers 0.3 --optimizer adamw --lr 0.01"),
-    (3, "--protocol qg --local_steps 5"), (4, "--protocol d2"), (3, "--protocol tracking"), (3, "--protocol choco --compression none"),
+    (3, "--protocol qg --local_steps 5"), (4, "--protocol d2"), (3, "--protocol tracking"),
+    (3, "--protocol choco --compression none"),
     (4, "--protocol relay --mode tree"), (4, "--protocol pushsum --mode exponential"), (2, "--protocol local"),
     (3, "--protocol diloco --local_steps 2"), (5, "--protocol fedavg --fraction_fit 0.6"), (2, "--protocol fedprox"),
     (3, "--protocol scaffold"), (3, "--protocol chained"),

@@ -153,7 +153,6 @@ def test_both_stages_record_the_test_loss_at_the_same_rounds(tmp_path):
 
 
 @pytest.mark.slow
-@pytest.mark.filterwarnings("ignore:patience counts evaluations")
 def test_test_labels_change_only_the_test_curve(tmp_path):
     X, y = load_digits(return_X_y=True)
     flags = {"model": "mlp", "epochs": 8, "patience": 1, "results_dir": tmp_path, "quiet": True}

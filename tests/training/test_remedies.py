@@ -10,7 +10,7 @@ import decentralized as dl
 from decentralized import main, main_pruned
 from tests.command import arguments, load, refused, summary, train
 
-LENGTH = re.compile(r"warning: .*(?:vanishes early|never reached|counts evaluations).*: use (.*)")
+LENGTH = re.compile(r"warning: .*(?:vanishes early|never reached).*: use (.*)")
 
 
 def list_remedies(folder, capsys, flags, name):
@@ -27,7 +27,6 @@ def list_remedies(folder, capsys, flags, name):
         "--protocol fedavg --scheduler exponential --epochs 10",
         "--max_rounds 33",
         "--protocol fedavg --max_rounds 7",
-        "--patience 1 --epochs 3000 --lr 0.5 --scheduler constant",
     ],
 )
 def test_the_remedy_ends_a_warning_on_the_length_or_the_schedule(tmp_path, capsys, flags):

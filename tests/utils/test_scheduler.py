@@ -96,11 +96,11 @@ def test_unknown_schedule_names_the_nearest():
         rates("cosin", 1)
 
 
-def stops(stopper, losses):
-    return [stopper.update(loss) for loss in losses]
+def stops(stopper, losses, done=0):
+    return [stopper.update(loss, r) for r, loss in enumerate(losses, done + 1)]
 
 
-def test_stops_after_patience_evaluations_without_improvement():
+def test_stops_after_patience_rounds_without_improvement():
     assert stops(EarlyStopping(2), [1.0, 0.9, 0.9, 0.95]) == [False, False, False, True]
     assert stops(EarlyStopping(2), [1.0, 1.1, 0.9, 1.0, 1.0]) == [False] * 4 + [True]
 
@@ -134,7 +134,7 @@ def test_resumed_is_the_same(losses, cut, patience, min_delta):
     first, second = EarlyStopping(patience, min_delta), EarlyStopping(patience, min_delta)
     resumed = stops(first, losses[:cut])
     second.load_state_dict(json.loads(json.dumps(first.state_dict(), allow_nan=False)))
-    resumed += stops(second, losses[cut:])
+    resumed += stops(second, losses[cut:], cut)
     assert resumed == stops(whole, losses)
     assert second.state_dict() == whole.state_dict()
 

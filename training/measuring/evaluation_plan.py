@@ -13,6 +13,8 @@ import torch
 from torch import Tensor
 
 from decentralized.training.core.prepared_job import Job
+from decentralized.training.protocols import Protocol
+from decentralized.training.protocols.round_lengths import drop_rounding_error
 from decentralized.utils.random import uniform
 
 LEAST_SAMPLES = 128  # of each worker, an evaluation; all, where there are fewer
@@ -39,6 +41,21 @@ class EvaluationPlan:
     of_workers_test: int
 
 
+def choose_interval(job: Job, protocol: Protocol) -> int | None:
+    """Return the rounds between evaluations, or None where their cost decides. A run with ``--patience`` is evaluated
+    in each epoch whatever that costs, because its end must not depend on how large ``--epochs`` is."""
+    interval = job.config.eval_every or protocol.evaluate_every
+    if interval or not job.config.patience:
+        return interval
+    rounds_per_epoch = drop_rounding_error(protocol.count_needed_rounds(job, 1))
+    return max(1, math.floor(rounds_per_epoch))
+
+
+def count_patience(job: Job, protocol: Protocol) -> int:
+    """Return the fewest rounds that last for the epochs of ``--patience``."""
+    return math.ceil(drop_rounding_error(protocol.count_needed_rounds(job, job.config.patience)))
+
+
 def plan_evaluations(
     job: Job,
     rounds: int,
@@ -48,7 +65,7 @@ def plan_evaluations(
     curve_samples: int = 0,
 ) -> EvaluationPlan:
     """The plan of a run of ``rounds`` rounds whose evaluation measures one model and ``workers`` more (0: they are
-    all the same). ``every``: the number of rounds that a user or a protocol asks for. Without a consensus the
+    all the same). ``every``: the number of rounds from :func:`choose_interval`. Without a consensus the
     workers' own models are the result, so they are tested on all samples, whatever that costs.
 
     Unasked it is an epoch, or a tenth of a shorter run; where that would cost more than its share of the training,

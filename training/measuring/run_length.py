@@ -10,16 +10,15 @@ from decentralized.utils.errors import name_flag
 from decentralized.utils.wording import count_noun
 
 VANISHED = 0.01  # of --lr, in the middle of a run
-SELDOM = 1.5  # epochs between evaluations
 
 
-def list_surprises(job: Job, protocol: Protocol, evaluation_interval: int, is_stage2: bool) -> list[str]:
-    """Return the warnings on a run that begins. ``evaluation_interval`` is in rounds."""
+def list_surprises(job: Job, protocol: Protocol, is_stage2: bool) -> list[str]:
+    """Return the warnings on a run that begins."""
     if not protocol.has_steps:
         return []
     warnings = [describe_vanishing_rate(job, protocol)]
-    if not is_stage2:  # which has these two settings from stage 1
-        warnings += [describe_unreached_limit(job, protocol), describe_patience(job, protocol, evaluation_interval)]
+    if not is_stage2:  # which has this setting from stage 1
+        warnings.append(describe_unreached_limit(job, protocol))
     return list(filter(None, warnings))
 
 
@@ -51,17 +50,4 @@ def describe_unreached_limit(job: Job, protocol: Protocol) -> str:
     return (
         f"{name_flag('max_rounds')} {config.max_rounds} is never reached, because the run ends after "
         f"{count_noun(rounds, 'round')}: use {name_flag('epochs')} {enough_epochs}"
-    )
-
-
-def describe_patience(job: Job, protocol: Protocol, interval: int) -> str:
-    """Return that ``--patience`` waits far longer than so many epochs; empty where it does not."""
-    config = job.config
-    rounds_per_epoch = protocol.rounds(job) / config.epochs
-    each_epoch = max(1, round(rounds_per_epoch))
-    if not config.patience or config.eval_every or interval <= SELDOM * each_epoch:
-        return ""
-    return (
-        f"{name_flag('patience')} counts evaluations, and this run has one only every "
-        f"{interval / rounds_per_epoch:.3g} epochs: use {name_flag('eval_every')} {each_epoch}"
     )

@@ -77,8 +77,8 @@ class RecordFlags:
         changes_results=False,
     )
     eval_every: int | None = flag(
-        None, help="number of rounds between evaluations on the validation set (default: one epoch, or longer if "
-        "evaluations would take much of the time)", check=POSITIVE,
+        None, help="number of rounds between evaluations on the validation set (default: one epoch; without "
+        "--patience, longer if evaluations would take much of the time)", check=POSITIVE,
     )
     plots: bool = flag(True, help="write plots and report.html at the end", changes_results=False, common=True)
     compare_alone: bool | None = flag(

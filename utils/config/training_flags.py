@@ -21,7 +21,7 @@ DECAYS = When(
     "it needs --scheduler multistep or exponential, not {scheduler}",
 )
 MULTISTEP = When(lambda c: c.scheduler == "multistep", "it needs --scheduler multistep, not {scheduler}")
-STOPS = When(lambda c: c.patience > 0, "it needs --patience EVALUATIONS")
+STOPS = When(lambda c: c.patience > 0, "it needs --patience EPOCHS")
 CLIPPED = When(lambda c: c.dp_noise is not None, "it needs --dp_noise")
 PRIVATE = When(lambda c: bool(c.dp_noise), "it needs a --dp_noise above 0")
 

@@ -40,7 +40,7 @@ def assert_same_end(run_dir, other):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("patience, trained", [(9, ALL), (3, 16)])
+@pytest.mark.parametrize("patience, trained", [(9, ALL), (2, 16)])
 def test_a_run_ends_at_its_best_round(tmp_path, capsys, best, patience, trained):
     run_dir = train(tmp_path, *FLAGS, "--patience", patience)
     losses = {line["round"]: line["consensus_val_loss"] for line in metrics(run_dir) if line["round"]}
@@ -51,6 +51,23 @@ def test_a_run_ends_at_its_best_round(tmp_path, capsys, best, patience, trained)
     assert found["rounds_trained"] == trained and found["stopped_early"] == (trained < ALL)
     assert found["bytes"] * BEST == expected["bytes"] * trained  # costs are those of all rounds
     assert f"the best after {BEST} of {trained} rounds" in capsys.readouterr().out
+
+
+@pytest.mark.fast_cases(1)
+@pytest.mark.parametrize("flags, evaluated_rounds", [
+    ("--epochs 3000", [3, 6, 9]),  # an epoch has 3 steps
+    ("--epochs 4", [3, 6, 9]),
+    ("--eval_every 1", [1, 2, 3, 4, 5, 6, 7]),
+    ("--eval_every 4", [4, 8, 12]),
+    ("--local_steps 2", [1, 2, 3, 4]),
+    ("--local_steps 30", [1, 2]),
+    ("--protocol fedavg --fraction_fit 0.5", [2, 4, 6]),
+    ("--protocol chained", [1, 2, 3, 4, 5, 6, 7, 8, 9]),
+])  # fmt: skip
+def test_patience_counts_epochs(tmp_path, flags, evaluated_rounds):
+    first_is_best = ("--patience", 2, "--min_delta", 99)
+    run_dir = train(tmp_path, "--epochs", 100, *first_is_best, *flags.split())
+    assert [line["round"] for line in metrics(run_dir)[1:]] == evaluated_rounds and summary(run_dir)["stopped_early"]
 
 
 @pytest.mark.slow
@@ -126,7 +143,7 @@ def test_more_epochs_go_on_with_all_rounds(tmp_path, capsys, whole):
     assert_same_end(longer, expected)
     assert summary(longer) == summary(expected) and metrics(longer) == metrics(expected)
     assert summary(longer)["rounds_trained"] > ALL
-    stopped = (*FLAGS, "--patience", "3")
+    stopped = (*FLAGS, "--patience", "2")
     train(tmp_path, *stopped, name="stopped")
     more = arguments(tmp_path, *stopped, "--epochs", "9", "--resume", name="stopped")
     assert "stopped after 16 of 18 rounds" in refused(capsys, main.main(more))
