@@ -8,9 +8,7 @@ sample with a positive score lowers the expected error on the validation samples
     python main_pruned.py --audit                                    test the scores
     python -m visualization.plot_utils results/NAME --loss           plot the saved loss curves
 
-For images the defaults are --model cnn_smooth_stem --batch_size 8 --lr 0.004 --wd 0.02 --epochs 20, which make scores
-reliable. None of them applies if you set the network, the length or a setting of the optimizer, or if you prune a
-finished run of main.py with the same flags.
+Stage 1 has the defaults of main.py, so a finished run of main.py with the same flags is pruned as it is.
 """
 
 from __future__ import annotations
@@ -32,7 +30,6 @@ from decentralized.pruning.jobs.inspections import check_command, inspect_stage1
 from decentralized.pruning.jobs.publishing import publish_run
 from decentralized.pruning.jobs.scoring_only import print_stage1
 from decentralized.pruning.jobs.seed_loop import run_seeds
-from decentralized.pruning.jobs.small_share import prune_to_small_share
 from decentralized.pruning.retraining import train_and_compare
 from decentralized.pruning.stage2.stage2_record import Origin, Stage2
 from decentralized.training.grid import has_several_values
@@ -42,23 +39,23 @@ from decentralized.training.scoring.reliability import introduce_pruning
 from decentralized.training.scoring.score_cache import load_pruning_scores
 from decentralized.training.scoring.stage1 import open_stage1, run_stage1
 from decentralized.utils.config.parser import make_parser, read_flags
-from decentralized.utils.config.pruning_flags import PruningCommand, PruningConfig
+from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.stored.stopwatch import time_command
 
 
 @command
 def main(argv: list[str]) -> int:
     """Run the command ``python main_pruned.py`` with the flags in ``argv``."""
-    if has_several_values(argv, PruningCommand):
+    if has_several_values(argv, PruningConfig):
         from decentralized.pruning.experiment.pruning_grid import run_experiment
 
         with time_command(None, is_quiet="--quiet" in argv):
-            return run_experiment(make_parser(PruningCommand, __doc__).spell_flags(argv))
-    run_seeds(read_flags(PruningCommand, argv, __doc__), run)
+            return run_experiment(make_parser(PruningConfig, __doc__).spell_flags(argv))
+    run_seeds(read_flags(PruningConfig, argv, __doc__), run)
     return 0
 
 
-def run(config: PruningConfig, has_small_share: bool = False) -> dict[str, Any]:
+def run(config: PruningConfig) -> dict[str, Any]:
     """Run the experiment with one seed. Return the records of its comparison, audit and sweep, by name."""
     if config.stage == 1:
         print_stage1(config, run_stage1(config))
@@ -70,7 +67,7 @@ def run(config: PruningConfig, has_small_share: bool = False) -> dict[str, Any]:
     # 1. Stage 1: train on all samples, or open that run if it is finished.
     stage1 = open_stage1(config, introduce_pruning, is_replayed=needs_training(config))
     results = inspect_stage1(stage1)  # --audit, --sweep, --edges and --explain
-    if method := config.prunes_by:  # --pruning_algorithm, by default cascade
+    if method := config.prunes_by:  # --pruning_algorithm, by default if
         share, tried_shares = choose_ratio(stage1, method) if config.chooses else (config.train_ratio, None)
 
         # 2. Score each training sample (utils/influence.py). The scores are also stored.
@@ -85,8 +82,6 @@ def run(config: PruningConfig, has_small_share: bool = False) -> dict[str, Any]:
         # 5. Train it and its controls, and compare them with stage 1 on the test samples (pruning/retraining.py).
         reuse = bool(results or tried_shares)  # a command with further jobs may be repeated
         results["comparison"] = train_and_compare(stage1, stage2, reuse, tried_shares=tried_shares)
-        if has_small_share:  # on the digits without a share, also keep a fifth
-            results |= prune_to_small_share(stage1, method)
 
     # 6. Print the result. Draw the losses of both stages (visualization/plot_utils.py), and the other figures.
     results |= print_flipped_labels(stage1)

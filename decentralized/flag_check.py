@@ -15,7 +15,7 @@ from decentralized.training.grid import has_several_values
 from decentralized.utils.args import Config
 from decentralized.utils.config.fields import check_value
 from decentralized.utils.config.parser import Help, Parser, read_flags
-from decentralized.utils.config.pruning_flags import CHECK_WITH, PruningCommand
+from decentralized.utils.config.pruning_flags import CHECK_WITH, PruningConfig
 from decentralized.utils.errors import UsageError
 from decentralized.utils.registry import spell_graph
 from decentralized.utils.user_code import CODE
@@ -26,7 +26,7 @@ def check_flags(module: str, argv: list[str]) -> None:
     if module == "check_labels":
         read_label_flags(argv, read_docstring(module))
     elif module == "main_pruned" or has_pruning_flag(argv):
-        check_script_flags(PruningCommand, argv, read_docstring("main_pruned"))
+        check_script_flags(PruningConfig, argv, read_docstring("main_pruned"))
     else:
         check_script_flags(Config, argv, read_docstring("main"))
 
@@ -50,7 +50,7 @@ def has_pruning_flag(argv: list[str]) -> bool:
     """Return whether a command line has a flag that only main_pruned.py takes."""
     flags = [word[2:].partition("=")[0] for word in argv if word.startswith("--")]
     names = {flag.replace("-", "_").removeprefix("no_") for flag in flags}
-    return bool(names & (PruningCommand.__dataclass_fields__.keys() - Config.__dataclass_fields__.keys()))
+    return bool(names & (PruningConfig.__dataclass_fields__.keys() - Config.__dataclass_fields__.keys()))
 
 
 def read_label_flags(argv: list[str], description: str) -> argparse.Namespace:

@@ -11,8 +11,6 @@ from decentralized.utils.args import Config
 from decentralized.utils.config.fields import NOT_NEGATIVE, POSITIVE, When, flag
 from decentralized.utils.config.from_record import read_recorded
 from decentralized.utils.config.named_run import find_record
-from decentralized.utils.config.preset_loop import Preset, Situation
-from decentralized.utils.config.presets import RESNET_UNDER_GOSSIP
 from decentralized.utils.errors import UsageError
 from decentralized.utils.registry import NETWORKS, PARTITIONS, SCHEDULERS, TOPOLOGIES
 
@@ -102,13 +100,6 @@ class WalkConfig(Config):
         if self.num_workers is None and self.partition != "natural":
             object.__setattr__(self, "num_workers", 10)
         super().__post_init__()
-
-    @classmethod
-    def apply_presets(cls, given: Mapping[str, Any], forced: Sequence[Preset] = ()) -> Situation:
-        """Return the defaults of a walk, which does not take the ResNets' recipe for gossip."""
-        if RESNET_UNDER_GOSSIP in Config.apply_presets({**given, "recipe": None}).applied:
-            given = {"protocol": cls.protocol, **given}
-        return super().apply_presets(given, forced)
 
     def training(self) -> Config:
         """The chained run of ``max_hops`` hops that a walk is."""

@@ -21,7 +21,7 @@ from torch import Tensor, nn
 
 from decentralized.networks.frozen_parts import fix_statistics, list_batch_norms
 from decentralized.networks.trial_pass import find_head
-from decentralized.utils.config.network_defaults import RESNETS
+from decentralized.utils.config.network_kinds import RESNETS
 
 FEATURE_NORM = 64.0  # the length of a sample's features; the head learns at a rate proportional to its square
 REGRESSION_NORM = 8.0  # a squared loss diverges where the rate times that square exceeds about 1

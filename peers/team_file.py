@@ -21,9 +21,9 @@ from decentralized.peers import masking
 from decentralized.peers.links.owner_keys import Card
 from decentralized.peers.private.private_terms import Privacy, check_private_terms, plan_private_run
 from decentralized.utils.args import Config
-from decentralized.utils.config.conditions import check_given
 from decentralized.utils.config.fields import marked
 from decentralized.utils.config.from_record import WORDS, recorded_fields
+from decentralized.utils.config.idle_flags import check_given
 from decentralized.utils.config.parser import make_config
 from decentralized.utils.digest import digest_json
 from decentralized.utils.errors import DamagedFile, UsageError, nearest, show_text

@@ -24,15 +24,14 @@ import re
 import sys
 import typing
 import warnings
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from decentralized.training.grid_fairness import warn_of_unequal_cells
+from decentralized.training.shared_defaults import share_defaults
 from decentralized.utils.args import Config
 from decentralized.utils.config.conditions import (
-    check_given,
     check_options,
     list_later_takers,
     list_training_takers,
@@ -40,11 +39,12 @@ from decentralized.utils.config.conditions import (
     select_taken,
     without_effect,
 )
+from decentralized.utils.config.defaults import ProvisionalName
 from decentralized.utils.config.fields import flag, marked, read_type_hints, where
 from decentralized.utils.config.from_record import absolute
+from decentralized.utils.config.idle_flags import check_given, describe_idle_flags, is_of_training
 from decentralized.utils.config.origins import remember_flags
-from decentralized.utils.config.parser import make_parser, parse, read_flags
-from decentralized.utils.config.preset_conditions import ProvisionalName
+from decentralized.utils.config.parser import ALIASES, make_parser, parse, read_flags
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.command import (
     command,
@@ -113,49 +113,105 @@ def cells_of(argv: Sequence[str]) -> tuple[dict[str, list[str]], list[Cell]]:
 def list_cells(argv: Sequence[str], kind: type[Config]) -> tuple[dict[str, list[str]], list[Cell]]:
     """Return the same for the flags of any command. The cells have no folder yet."""
     fixed, axes, options = _split(argv, kind)
-    flags = list(axes)
+    varied_flags = list(axes)
     axes |= {name_option(name, GridConfig): values for name, values in options.items() if len(values) > 1}
     count = math.prod(map(len, axes.values()))
     if count > MOST_RUNS:
         raise UsageError(f"this grid has {count:,} runs, but at most {MOST_RUNS:,} are allowed: give fewer values")
+
+    # 1. Each combination gets its flags, and the defaults that it shares with the others.
+    combinations = [dict(zip(axes, values, strict=True)) for values in itertools.product(*axes.values())]
+    lines, given = [], []
+    for settings in combinations:
+        lines.append([*fixed, *(word for name in varied_flags for word in (f"--{name}", settings[name]))])
+        with name_cell({name: settings[name] for name in varied_flags}):
+            given.append(read_flags(kind, lines[-1], __doc__))
+    has_record = given[0].keys() & {"config", "stage1_dir"}
+    shared = [{} for _ in given] if has_record else share_defaults(kind, given)
+
+    # 2. Each becomes a cell, unless an earlier one trains the same, as with 0.1 and 0.10.
     cells: dict[str, Cell] = {}
-    seen, named, unused = set(), list[str](), set(options)
-    idle: dict[str, Any] | None = None  # the flags that count in no cell
-    for values in itertools.product(*axes.values()):
-        settings = dict(zip(axes, values, strict=True))
-        words = [*fixed, *(word for name in flags for word in (f"--{name}", settings[name]))]
-        try:
-            if options:  # a run has those that its algorithm or network takes
-                config = parse(kind, [*words, *named], __doc__, varied=True)
-                chosen = [f"{key}={settings.get(name_option(key, GridConfig), options[key][0])}" for key in options]
-                taken = select_taken(chosen, list_training_takers(config) | list_later_takers(config))
-                words += ["--option", *taken] if taken else []
-                unused -= set(parse_options(taken))
-            config = parse(kind, [*words, *named], __doc__, varied=True)
-            # Flags of scoring methods count for some of a cell's prunings, which are not known here.
-            given = read_flags(kind, words, __doc__).items()
-            if idle is None:
-                idle = {name: value for name, value in given if value is not None and hasattr(Config, name)}
-            idle = {name: idle[name] for name, _ in without_effect(config, idle)}
-            check_given(config, {name: value for name, value in given if name in flags and hasattr(Config, name)})
-        except UsageError as error:
-            if not axes:
-                raise
-            raise UsageError(f"{' '.join(words[len(fixed):])}: {error}") from error
-        if config.dataset_path and not {"--dataset_name", "--config"} & set(words) and "dataset_path" not in axes:
-            named = ["--dataset_name", config.dataset_name]  # what the path holds is looked at once
-        if (same := json.dumps(config.changing_results(), sort_keys=True)) in seen:  # 0.1 and 0.10
-            continue
-        seen.add(same)
-        shown = {*flags, *(name_option(key, GridConfig) for key in parse_options(config.option))}
+    trainings = set()
+    for settings, words, defaults in zip(combinations, lines, shared, strict=True):
+        with name_cell({name: settings[name] for name in varied_flags}):
+            words = add_options(kind, [*words, *spell_settings(defaults)], settings, options)
+            config = parse(kind, words, __doc__, varied=True)
+        shown = {*varied_flags, *(name_option(key, GridConfig) for key in parse_options(config.option))}
         parts = [f"{key}-{re.sub(r'[^A-Za-z0-9.+-]', '-', value)}" for key, value in settings.items() if key in shown]
         name = "_".join(parts)[:150]
         while name in cells:
             name += "+"
-        cells[name] = Cell(name, settings, words, config)
-    check_given(config, idle or {})
-    check_options(config, [f"{key}=" for key in sorted(unused)])
-    return axes, list(cells.values())
+        if (training := json.dumps(config.changing_results(), sort_keys=True)) not in trainings:
+            trainings.add(training)
+            cells[name] = Cell(name, settings, words, config)
+
+    # 3. A flag or an option must count in some cell.
+    taken = {word for cell in cells.values() for word in cell.words}
+    unused = [key for key in sorted(options) if not any(word.startswith(f"{key}=") for word in taken)]
+    check_options(config, [f"{key}=" for key in unused])
+    return axes, drop_idle_flags(list(cells.values()))
+
+
+@contextlib.contextmanager
+def name_cell(settings: Mapping[str, str]) -> Iterator[None]:
+    """Begin an error with the values of the cell that has it."""
+    try:
+        yield
+    except UsageError as error:
+        if not settings:
+            raise
+        raise UsageError(f"{' '.join(spell_settings(settings))}: {error}") from error
+
+
+def spell_settings(settings: Mapping[str, Any]) -> list[str]:
+    """Return settings as the words of a command line."""
+    words = []
+    for name, value in settings.items():
+        if value is None or isinstance(value, bool):
+            words.append(f"--{name}" if value else f"--no-{name}")
+        else:
+            words += [f"--{name}", str(value)]
+    return words
+
+
+def add_options(
+    kind: type[Config], words: list[str], settings: Mapping[str, str], options: Mapping[str, Sequence[str]]
+) -> list[str]:
+    """Return the words of a cell with those options that its algorithm, network or scoring method takes."""
+    if not options:
+        return words
+    config = parse(kind, words, __doc__, varied=True)
+    chosen = [f"{key}={settings.get(name_option(key, GridConfig), values[0])}" for key, values in options.items()]
+    taken = select_taken(chosen, list_training_takers(config) | list_later_takers(config))
+    return [*words, "--option", *taken] if taken else words
+
+
+def drop_idle_flags(cells: Sequence[Cell]) -> list[Cell]:
+    """Return the cells without the flags that their training ignores. Report a flag that every cell ignores."""
+    kind = type(cells[0].config)
+    # Flags of scoring methods count for some of a cell's prunings, which are not known here.
+    given = []
+    for cell in cells:
+        flags = read_flags(kind, cell.words, __doc__)
+        given.append({name: value for name, value in flags.items() if value is not None and hasattr(Config, name)})
+    ignored = [dict(without_effect(cell.config, flags)) for cell, flags in zip(cells, given, strict=True)]
+    everywhere = set.intersection(*map(set, ignored))
+
+    kept = []
+    for cell, flags in zip(cells, given, strict=True):
+        check_given(cell.config, {name: flags[name] for name in flags if name in everywhere})
+        idle = [name for name, _ in describe_idle_flags(cell.config, flags) if is_of_training(cell.config, name)]
+        if idle:
+            words = remove_flags(cell.words, idle)
+            cell = dataclasses.replace(cell, words=words, config=parse(kind, words, __doc__, varied=True))
+        kept.append(cell)
+    return kept
+
+
+def remove_flags(words: Sequence[str], names: Collection[str]) -> list[str]:
+    """Return a command line without these flags and their values."""
+    kept = [(flag, values) for flag, values in _group_values(words) if flag[2:].removeprefix("no-") not in names]
+    return [word for flag, values in kept for word in (flag, *values)]
 
 
 def place_cells(cells: Sequence[Cell], grid_name: str) -> list[Cell]:
@@ -186,6 +242,7 @@ def has_several_values(argv: Sequence[str], kind: type[Config]) -> bool:
     hints = read_type_hints(kind)
     for word, values in _group_values(argv):
         name = word[2:].replace("-", "_")
+        name = ALIASES.get(name, name)
         if name == "option" and any("=" not in value for value in values[1:]):
             return True
         may_vary = name in hints and (_changes_results(name) or not hasattr(Config, name))
@@ -267,7 +324,6 @@ def main(argv: list[str]) -> int:
 
 def train_grid(axes: dict[str, list[str]], cells: Sequence[Cell]) -> int:
     """Train or list the cells, and return the exit code."""
-    warn_of_unequal_cells(cells)
     if cells[0].config.list:
         print("\n".join(map(command_of, cells)))
         return 0
@@ -279,11 +335,7 @@ def train_grid(axes: dict[str, list[str]], cells: Sequence[Cell]) -> int:
 
 def command_of(cell: Cell) -> str:
     """The command that trains a cell alone."""
-    words, left_out, here = [], False, (*marked(GridConfig, "here"), "results_dir")
-    for word in cell.words:
-        if word.startswith("--"):
-            left_out = word[2:].removeprefix("no-") in here
-        words += [] if left_out else [word]
+    words = remove_flags(cell.words, (*marked(GridConfig, "here"), "results_dir"))
     own = ["--results_dir", cell.config.results_dir, "--run_name", cell.name]
     own += ["--resume"] if cell.config.resume else ["--overwrite"]
     return f"python main.py {join_words([*words, *own])}"

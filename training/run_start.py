@@ -23,9 +23,10 @@ from decentralized.training.setup.stage_plan import in_words
 from decentralized.training.storage.described_columns import say_columns, write_columns
 from decentralized.training.storage.listed_copies import list_data_notes, say_copy_groups, write_copies
 from decentralized.training.storage.stored_corrections import store_corrections
+from decentralized.utils.args import Config
 from decentralized.utils.config.augmentation import may_mirror_own_images
 from decentralized.utils.config.conditions import asks_graph
-from decentralized.utils.config.origins import describe_presets, find_origins, trace_presets
+from decentralized.utils.config.origins import find_origins
 from decentralized.utils.process.progress import say_changes, say_once
 from decentralized.utils.registry import NETWORKS, is_of_user, is_published_data
 from decentralized.utils.stored.folder_reader import RunFolder
@@ -82,8 +83,6 @@ def introduce_run(job: Job, rounds: int, run_dir: Path) -> None:
         is_like_stage1 = RunFolder(run_dir).is_stage2 and not getattr(job.config, "model_B", None)
         if not RunFolder(run_dir).is_alone and not is_like_stage1:
             say_changes(describe_job(job, rounds))
-            for line in describe_presets(job.config, trace_presets(job.config)):
-                say_once(line)
         if job.config.model == "squeezenet" and not (job.config.pretrained or job.config.weights):
             say_once("from random weights, --model squeezenet_bn learns much faster than squeezenet")
         if adaptation_line := describe_adaptation(job):
@@ -167,13 +166,21 @@ def warn_of_exposed_workers(job: Job) -> None:
 
 
 def describe_job(job: Job, rounds: int) -> list[str]:
-    """Return one line each on the data, the workers, the training and the model."""
-    return [
+    """Return one line each on the data, the workers, the training, its steps and the model."""
+    lines = [
         f"data      {describe_data(job)}",
         f"workers   {describe_workers(job)}",
         f"training  {describe_training(job, rounds)}",
-        f"model     {describe_model(job)}",
     ]
+    if load_protocol(job.config).has_steps:
+        lines.append(f"steps     {describe_steps(job.config)}")
+    return [*lines, f"model     {describe_model(job)}"]
+
+
+def describe_steps(config: Config) -> str:
+    """Return the settings of a step as flags, which a user can copy."""
+    names = ["optimizer", "lr", "momentum" if config.optimizer in ("sgd", "nesterov") else "eps", "wd", "batch_size"]
+    return " ".join(f"--{name} {getattr(config, name)}" for name in [*names, "scheduler"])
 
 
 def describe_data(job: Job) -> str:

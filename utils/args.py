@@ -5,21 +5,20 @@ A flag is a field with its default, its help and its check. ``when`` says under 
 
 - utils/config/pruning_flags.py has the flags of main_pruned.py, such as --pruning_algorithm and --train_ratio.
 - The other files of utils/config/ have rarer flags, and parser.py turns all fields into argparse's arguments.
-- Some networks and data have other defaults. training/storage/resolve.py says where a setting comes from.
+- Some networks and data have other defaults. utils/config/defaults.py has all of them.
 """
 
 from __future__ import annotations
 
 import dataclasses
 import os
-from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from itertools import pairwise
 from typing import Any, ClassVar
 
 from decentralized.utils import registry
 from decentralized.utils.config import InOrder, algorithm_flags, data_flags
-from decentralized.utils.config.augmentation import FEWEST_EPOCHS_WITH_CROPS, may_augment_photos
+from decentralized.utils.config.augmentation import may_augment_photos
 from decentralized.utils.config.conditions import EXCHANGED, SEVERAL, STEPS, only
 from decentralized.utils.config.fields import (
     BELOW_ONE,
@@ -36,9 +35,7 @@ from decentralized.utils.config.fields import (
     flag,
     flag_group,
 )
-from decentralized.utils.config.network_flags import TRAINS, PipelineFlags, SizeFlags, SplitFlags
-from decentralized.utils.config.preset_loop import Preset, Situation, apply_presets, protect_own_defaults
-from decentralized.utils.config.presets import GENERAL, PRESETS, SET_BY_PRESETS
+from decentralized.utils.config.network_flags import PipelineFlags, SizeFlags, SplitFlags
 from decentralized.utils.config.run_flags import RunFlags
 from decentralized.utils.config.training_flags import ADAM, DECAYS, LOSS, MULTISTEP, STOPS, PrivacyFlags
 from decentralized.utils.errors import UsageError, name_flag
@@ -78,8 +75,8 @@ class SampleFlags:
     )
     photo_augment: str | None = flag(
         None, help="what --augment auto means for colour photographs. A run keeps its choice (default: 'shift_flip' "
-        f"for resnet_quick; 'flip' for fine-tuning, and below {FEWEST_EPOCHS_WITH_CROPS} epochs for cnn_quick, "
-        "squeezenet_bn and ResNets with their own recipe; otherwise 'crop_flip')",
+        "for resnet_quick; 'flip' for fine-tuning, and below 20 epochs for cnn_quick, "
+        "squeezenet_bn and ResNets; otherwise 'crop_flip')",
         choices=("flip", "crop_flip", "shift_flip"),
         when=When(lambda c: may_augment_photos(vars(c)), "it applies where --augment auto augments photographs"),
     )
@@ -158,7 +155,7 @@ class ShardFlags:
         "workers' classes differ", check=CONCENTRATION, marks="named", common=True, when=data_flags.SKEWED,
     )
     concentration: float = flag(
-        0.5, help="what --partition preference uses in the place of --alpha. Giving --alpha sets it", check=POSITIVE,
+        0.5, help="what --partition preference uses. It follows --alpha, whose default is then 0.5", check=POSITIVE,
         when=data_flags.PREFERENCE,
     )
     min_shard: int = flag(
@@ -198,8 +195,8 @@ class ModelFlags:
     """The network and how it begins."""
 
     model: str = flag(
-        GENERAL["model"], help="network to train (docs/manual/networks.md)", choices=registry.NETWORKS, marks="named",
-        common=True, when=TRAINS,
+        "cnn", help="network to train. The default depends on the data (docs/manual/networks.md)",
+        choices=registry.NETWORKS, marks="named", common=True,
     )
     pretrained: bool = flag(
         False, help="start from published weights, and normalize the inputs as these weights expect. This works for "
@@ -270,10 +267,10 @@ class GraphFlags:
 class StepFlags:
     """The local steps."""
 
-    batch_size: int = flag(GENERAL["batch_size"], help="batch size of each worker", check=POSITIVE, common=True)
-    lr: float = flag(GENERAL["lr"], help="learning rate", check=LEARNING, common=True)
+    batch_size: int = flag(32, help="batch size of each worker", check=POSITIVE, common=True)
+    lr: float = flag(0.05, help="learning rate", check=LEARNING, common=True)
     optimizer: str = flag(
-        GENERAL["optimizer"], help="optimizer that each worker uses; 'nesterov' is SGD with Nesterov momentum",
+        "sgd", help="optimizer that each worker uses; 'nesterov' is SGD with Nesterov momentum",
         choices=registry.OPTIMIZERS, common=True,
     )
 
@@ -283,7 +280,8 @@ class OptimizerFlags:
     """The loss and the optimizer's constants."""
 
     momentum: float = flag(
-        GENERAL["momentum"], help="momentum of sgd and nesterov, or beta1 of adam and adamw", check=BELOW_ONE
+        0.9, help="momentum of sgd and nesterov, or beta1 if you give --optimizer adam or adamw", check=BELOW_ONE,
+        when=STEPS,
     )
     beta2: float = flag(
         0.999, help="with --optimizer adam or adamw: decay rate of the average of squared gradients", check=BELOW_ONE,
@@ -301,7 +299,7 @@ class OptimizerFlags:
         None, help="your own loss: a function (outputs, targets) that returns one loss per sample (default: "
         "cross-entropy, or the squared error for regression)", metavar="FILE.py:FUNCTION", check=LOSS,
     )
-    wd: float = flag(GENERAL["wd"], help="weight decay", check=NOT_NEGATIVE)
+    wd: float = flag(5e-4, help="weight decay", check=NOT_NEGATIVE)
 
     def check_together(self: Any) -> None:
         """Raise :class:`UsageError` where these flags contradict each other or other flags."""
@@ -314,22 +312,22 @@ class ScheduleFlags:
     """The length of a run, and the schedule of its learning rate."""
 
     epochs: float = flag(  # None until the data are read: training/core/data_split.py
-        GENERAL["epochs"],
+        40,
         help="number of passes over the training data. For tables, the default depends on the number of rows",
-        check=LEARNING, common=True,
+        check=LEARNING, common=True, when=STEPS,
     )
     scheduler: str = flag(
-        GENERAL["scheduler"],
+        "cosine",
         help="learning rate schedule. 'cosine' and 'linear' fall to 0. 'multistep' multiplies the rate by "
         "--gamma at each of the --milestones, and 'exponential' does so after every epoch", choices=registry.SCHEDULERS,
-        common=True,
+        common=True, when=STEPS,
     )
     gamma: float = flag(
         0.1, help="factor that multiplies the learning rate at each milestone (--scheduler multistep) or after every "
-        "epoch (--scheduler exponential)", check=SHARE, when=DECAYS,
+        "epoch (--scheduler exponential, whose default ends at a hundredth of the rate)", check=SHARE, when=DECAYS,
     )
     warmup_step: int = flag(
-        GENERAL["warmup_step"],
+        0,
         help="number of rounds at the start in which the learning rate rises linearly to --lr", check=NOT_NEGATIVE,
     )
     milestones: tuple[float, ...] = flag(
@@ -391,17 +389,6 @@ class Config(
     def check(self) -> None:
         """Raise :class:`UsageError` of settings that do not go together."""
         check_groups(self)
-
-    @classmethod
-    def choose_defaults(cls, given: Mapping[str, Any]) -> dict[str, Any]:
-        """Return the defaults that follow from the ``given`` flags. A command with defaults of its own keeps them."""
-        return cls.apply_presets(given).defaults
-
-    @classmethod
-    def apply_presets(cls, given: Mapping[str, Any], forced: Sequence[Preset] = ()) -> Situation:
-        """Return these defaults with their origins (utils/config/presets.py). No flag switches ``forced`` off."""
-        own_names = [name for name in SET_BY_PRESETS if getattr(cls, name) != getattr(Config, name)]
-        return protect_own_defaults(apply_presets(PRESETS, cls, given, forced), own_names)
 
     @property
     def partition_kind(self) -> str:

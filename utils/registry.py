@@ -44,6 +44,8 @@ PRETRAINED = {
 }
 
 RECOGNITION = {  # (path, column with texts) -> a name of DATASETS: what --dataset_path holds, where no name is given
+    "colours": "decentralized.training.core.data_split:has_colour_images",  # (config)
+    "owners": "decentralized.training.core.data_split:count_owners",  # (config)
     "columns": "decentralized.data.columns.column_file:find_flags",  # (path) -> the flags that --columns stands for
     "data": "decentralized.data.recognition:recognize",
     "fine-tuning": "decentralized.networks.weight_files:is_fine_tuned",  # (path) -> whether a fine-tuning wrote it
@@ -236,7 +238,7 @@ INFLUENCE: dict[str, Any] = {  # a Method or a function (attribution/method.py);
     "kfac": "decentralized.training.scoring.kfac_scores:METHOD",
 }
 RANDOM_SCORES = "random_scores"
-EXACT_METHOD = "cascade"  # the default
+EXACT_METHOD = "cascade"  # the default of explanations
 DEEP_METHOD = "kfac"  # it takes the place of the default where that is unreliable or impossible
 FORMULAS = "decentralized.training.scoring.formulas"  # the module that chooses those of DICE and Delete
 DIFFICULTIES = ("el2n", "forgetting")

@@ -2,13 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
-from typing import Any, ClassVar
+from typing import ClassVar
 
 from decentralized.utils.args import Config
 from decentralized.utils.config.fields import NOT_NEGATIVE, POSITIVE, flag, where
-from decentralized.utils.config.preset_loop import Preset, Situation
 from decentralized.utils.errors import UsageError
 from decentralized.utils.registry import NETWORKS, PARTITIONS, SCHEDULERS, TOPOLOGIES, VALUATIONS
 
@@ -94,11 +92,6 @@ class ValuationConfig(Config):
         if self.num_workers is None and self.partition != "natural":
             object.__setattr__(self, "num_workers", 4)
         super().__post_init__()
-
-    @classmethod
-    def apply_presets(cls, given: Mapping[str, Any], forced: Sequence[Preset] = ()) -> Situation:
-        """Return the defaults as if SGD's momentum were given: several methods differentiate only SGD."""
-        return super().apply_presets({"momentum": cls.momentum, **given}, forced)
 
     def training(self) -> Config:
         """The federated run of all institutions."""

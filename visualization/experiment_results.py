@@ -17,9 +17,11 @@ from typing import Any
 
 import numpy as np
 
+from decentralized.utils.config.second_network import OF_A_NETWORK
 from decentralized.utils.registry import AUTO, RANDOM_SCORES, Share, list_recorded_selections
 from decentralized.utils.significance import LEVEL, Difference, correct_by_holm, subtract_seeds
 from decentralized.utils.stored import pruning_sentences
+from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_result import Metric
 from decentralized.utils.stored.schema import Experiment, ExperimentRun, ExperimentStage
 from decentralized.visualization.reading.run_names import number_alike, phrase_flags
@@ -96,6 +98,7 @@ class Setting:
     is_guessing: bool
     seeds_S: list[int]
     has_picked_checks: bool = False
+    training: dict[str, Any] = field(default_factory=dict)  # the settings of stage 1 that follow from its network
 
     @property
     def seeds(self) -> int:
@@ -172,7 +175,10 @@ def read_setting(folder: Path, runs: Sequence[ExperimentRun], share: Share) -> S
     flags = runs[0]["settings"]
     seeds_S = [run["seed"] for run in runs]
     metric = Metric(**runs[0]["metric"])
-    return Setting(phrase_flags(flags), flags, share, metric, entries, has_guessed, seeds_S, has_picked_checks)
+    config = RunFolder(folder / runs[0]["folder"] / runs[0]["stages"][0]["folder"]).read_setup()["config"]
+    training = {name: config[name] for name in ("model", *OF_A_NETWORK) if name in config and name not in flags}
+    name = phrase_flags(flags)
+    return Setting(name, flags, share, metric, entries, has_guessed, seeds_S, has_picked_checks, training)
 
 
 def identify_stage(stage: ExperimentStage) -> tuple[str, str | None]:

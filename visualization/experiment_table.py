@@ -17,6 +17,7 @@ from decentralized.utils.stored.schema import Experiment
 from decentralized.utils.wording import count_noun
 from decentralized.visualization.experiment_results import RANDOM, Entry, Setting
 from decentralized.visualization.paper_table import UNKNOWN, write_latex_table
+from decentralized.visualization.reading.run_names import phrase_flags
 from decentralized.visualization.spreadsheet import write_table
 
 FLIPPED = "flipped labels that each training keeps, in the mean over the seeds"
@@ -89,10 +90,23 @@ def describe_table(settings: Sequence[Setting]) -> str:
     return f"{caption}: mean ± standard deviation of {seeds} seeds" if seeds > 1 else f"{caption}: one seed"
 
 
+def describe_unequal_trainings(settings: Sequence[Setting]) -> list[str]:
+    """Return a line for each row, if the rows have different defaults because their data or networks differ."""
+    trainings = {phrase_flags(setting.flags): setting.training for setting in settings if setting.training}
+    first = next(iter(trainings.values()), {})
+    names = [name for name in first if any(training.get(name) != first[name] for training in trainings.values())]
+    if not names:
+        return []
+    return [
+        f"{row} trains with {', '.join(f'{name} {training.get(name)}' for name in names)}"
+        for row, training in trainings.items()
+    ]
+
+
 def list_table_notes(settings: Sequence[Setting], experiment: Experiment) -> list[str]:
     """Return what the marks mean, what the selection gains, and which rows cannot be judged."""
     seeds = max(setting.seeds for setting in settings)
-    notes = explain_marks(settings)
+    notes = [*explain_marks(settings), *describe_unequal_trainings(settings)]
     for metric in dict.fromkeys(setting.metric for setting in settings):
         notes += filter(None, [describe_detectable(settings, metric), describe_rule_gains(settings, metric)])
     for setting in settings:

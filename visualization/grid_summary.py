@@ -18,6 +18,7 @@ from matplotlib.figure import Figure
 from matplotlib.lines import Line2D
 from matplotlib.ticker import MaxNLocator
 
+from decentralized.utils.config.second_network import OF_A_NETWORK
 from decentralized.utils.errors import UsageError
 from decentralized.utils.stored.checked_json import damaged
 from decentralized.utils.stored.folder_reader import RunFolder
@@ -46,7 +47,7 @@ def sum_up(folder: PathLike, plots: bool = True) -> list[str]:
     if not points:
         raise UsageError(f"no run of {RunFolder(folder).grid_path} has been trained")
     rows = [row for _, row in points]
-    lines = [table(rows)]
+    lines = [table(rows, further=OF_A_NETWORK)]
     if plots:
         axes = {str(name): [str(value) for value in values] for name, values in record["axes"].items()}
         picture = save(draw_grid(axes, points), folder / "grid.png")

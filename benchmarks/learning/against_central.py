@@ -26,7 +26,7 @@ from decentralized.training.core.prepared_job import Job
 from decentralized.training.runner import train_seeds
 from decentralized.training.setup.build import build
 from decentralized.utils.args import Config
-from decentralized.utils.config.network_defaults import is_fine_tuning
+from decentralized.utils.config.network_kinds import is_fine_tuning
 from decentralized.utils.statistics import paired_interval
 from decentralized.utils.stored.run_files import read_predictions
 

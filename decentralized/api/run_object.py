@@ -65,7 +65,7 @@ from decentralized.utils.args import Config
 from decentralized.utils.config.conditions import asks_graph
 from decentralized.utils.config.origins import remember_flags
 from decentralized.utils.config.parser import parse, read_flags
-from decentralized.utils.config.pruning_flags import PruningConfig
+from decentralized.utils.config.pruning_flags import PruningConfig, choose_pruning_method
 from decentralized.utils.errors import UsageError, unknown_name
 from decentralized.utils.process.lock import UnwritableFolder
 from decentralized.utils.process.progress import say
@@ -189,8 +189,8 @@ class Run:
     def origins(self) -> dict[str, str]:
         """Return where each setting that changes results comes from.
 
-        An origin is ``"given"``, ``"default"``, the name of a preset, or ``"computed"`` from the data or an earlier
-        stage. In a run of an older version, all are ``"unknown"``.
+        An origin is ``"given"``, ``"default"``, or ``"computed"`` from the size of the data or an earlier stage. A run
+        of 0.12.0 has the names of its defaults, and in an older one all origins are ``"unknown"``.
         """
         names = [name for name in Config().changing_results() if name in self.config]
         if "origins" not in self.record:
@@ -448,11 +448,12 @@ class Run:
         table.attrs = {name: record[name] for name in ("method", "quantity")}
         return table.assign(**list_values(record), **owners)
 
-    def prune(self, method: Any = "cascade", *, keep: Share = 0.85, **flags: Any) -> Run:
+    def prune(self, method: Any = None, *, keep: Share = 0.85, **flags: Any) -> Run:
         """Train again on a share of the samples, and return the new run.
 
-        ``method`` is the scoring method, as for :meth:`scores`, and ``keep`` is the share of the samples to keep. The
-        new run's ``verdict`` compares it with this run and with random pruning.
+        ``method`` is the scoring method, as for :meth:`scores`. The default is "if", or "cascade" for ridge.
+        ``keep`` is the share of the samples to keep. The new run's ``verdict`` compares it with this run and with
+        random pruning.
 
         ``keep="auto"`` removes just the harmful samples and the wrong labels. The result is this run if there are
         none, or if the new model has a higher validation loss and no clearly higher accuracy.
@@ -466,7 +467,7 @@ class Run:
         ``stage2_from="stage1"`` continues briefly from this run's model, instead of training anew.
         The removed samples then still act through the weights. :meth:`clean_labels` takes it too.
         """
-        method = name_method(method)
+        method = choose_pruning_method(self.config["protocol"]) if method is None else name_method(method)
         with self._opened({**drop_other_jobs(flags), "pruning_algorithm": method, "train_ratio": keep}) as stage1:
             check_ratios(stage1)
             announce_selections(stage1.config, stage1.job)

@@ -24,7 +24,6 @@ from docs.tools.markdown_text import (
     quote_all,
     wrap,
 )
-from docs.tools.preset_table import OF_PRUNE, describe_presets
 
 OWN_PAGES = ("train", "prune", "peers", "valuation", "homogeneous", "ledger")  # the other commands are in tools.md
 MOST_NAMED = 30  # a command that shares more flags with main.py than this does not list their names
@@ -62,7 +61,6 @@ def write_command_pages() -> dict[str, str]:
     commands = {name: find_command(name) for name in COMMANDS}
     sections = {name: describe_command(commands[name], "##") for name in OWN_PAGES if name != "train"}
     sections["train"] = describe_train(commands["train"])
-    sections["prune"].append(OF_PRUNE)
     sections["homogeneous"] += describe_paper_flags(commands["homogeneous"])
 
     pages = {"commands.md": write_overview(), "federated.md": write_federated_page()}
@@ -110,11 +108,10 @@ def describe_train(command: Command) -> list[str]:
     """Return the blocks of the page on main.py."""
     hint = (
         "The [list of commands](commands.md#how-to-read-the-tables-of-flags) explains the tables. Some defaults "
-        "[depend on other flags](#defaults-that-depend-on-other-flags)."
+        "[depend on other flags](../manual/runs.md#which-defaults-a-run-takes)."
     )
     blocks = [*format_description(command.parser.description), wrap(hint)]
-    blocks += format_groups(list(read_train_flags().values()), "##")
-    return [*blocks, *describe_presets()]
+    return [*blocks, *format_groups(list(read_train_flags().values()), "##")]
 
 
 def describe_command(command: Command, level: str) -> list[str]:

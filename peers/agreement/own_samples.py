@@ -37,7 +37,7 @@ from decentralized.peers.upgrade import restore_reading
 from decentralized.training.core.data_split import load_data
 from decentralized.training.core.image_size import choose_image_size, may_choose_size
 from decentralized.utils.args import Config
-from decentralized.utils.config.preset_conditions import models_language
+from decentralized.utils.config.network_kinds import models_language
 from decentralized.utils.digest import digest_json, digest_tensors
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.notes import NoteKind, get_kind

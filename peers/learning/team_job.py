@@ -32,8 +32,7 @@ from decentralized.training.setup.build import build_on_split, make_topology
 from decentralized.training.setup.execution import make_optimizer
 from decentralized.utils.args import Config
 from decentralized.utils.config.conditions import drop_unused_options
-from decentralized.utils.config.defaults import choose_network_by_width, choose_table_epochs
-from decentralized.utils.config.preset_conditions import ProvisionalName
+from decentralized.utils.config.defaults import fit_to_table
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.progress import say_once
 from decentralized.workers.worker_vision import Fleet
@@ -78,11 +77,7 @@ def build_team_job(config: Config, own: Sequence[OwnSamples], pool: Pool, classe
         if not config.quiet:
             say_once(describe_changes({"context": context}))
     rows = sum(one.train for one in agreement.outlines.values())
-    if isinstance(config.model, ProvisionalName):
-        columns = len(agreement.parts[0].reading["columns"])
-        config = dataclasses.replace(config, model=choose_network_by_width(rows, columns))
-    if config.epochs is None:
-        config = dataclasses.replace(config, epochs=choose_table_epochs(rows, len(pool.names), config.batch_size))
+    config = fit_to_table(config, rows, len(agreement.parts[0].reading.get("columns", ())))
     shares = locate_shares(own, pool)
     split = split_samples(config, agreement, shares, pool)
     job = build_on_split(config, split, may_pad_rows=False)

@@ -26,14 +26,14 @@ from decentralized.pruning.stage2.stage2_course import LENGTH
 from decentralized.pruning.stage2.stage2_record import Stage2, is_distilled, name_judge
 from decentralized.pruning.stage2.stage2_run import Trained, train_by_plan
 from decentralized.pruning.stage2.stage_comparison import describe_training_change, measure_difference
-from decentralized.training.core.data_split import load_data
+from decentralized.training.core.data_split import load_data, resolve_workers
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.labels.checked_run import prepare_check
 from decentralized.training.labels.label_listing import list_caveats
 from decentralized.training.labels.record_store import load_record
 from decentralized.training.labels.refit.picked_checks import has_picked_checks
 from decentralized.training.measuring.guessing import is_guessing
-from decentralized.training.scoring.formulas import has_two_formulas, is_centred
+from decentralized.training.scoring.formulas import is_centred
 from decentralized.training.scoring.own_methods import (
     digest_method,
     digest_selection,
@@ -46,7 +46,7 @@ from decentralized.training.scoring.score_cache import load_pruning_scores
 from decentralized.training.scoring.scoring_needs import plan_for_methods
 from decentralized.training.scoring.stage1 import Stage1, check_scorable, open_stage1, run_stage1
 from decentralized.training.storage.added_checks import separate_added_checks
-from decentralized.training.storage.resolve import find_pruning_folder, use_model_a
+from decentralized.training.storage.resolve import find_pruning_folder
 from decentralized.training.storage.run_folder import lock_run_folder
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.errors import UsageError
@@ -60,7 +60,6 @@ from decentralized.utils.stored.pruning_sentences import (
     describe_stage2_training,
     get_selection,
     is_unchanged,
-    spell_formula,
     spell_method,
 )
 from decentralized.utils.stored.run_files import read_partition
@@ -106,12 +105,9 @@ class Prunings:
             methods = [pruning.prunes_by for pruning in self.configure(config)]
         return [method for method in dict.fromkeys(methods) if method not in (None, *UNSCORED)]
 
-    def find_formula(self, config: PruningConfig) -> dict[str, str]:
-        """Return the formula of DICE and Delete in a cell, by its flag; nothing if the cell has neither."""
-        methods = list(filter(has_two_formulas, self.list_methods(config)))
-        if not methods:
-            return {}
-        return {"score_formula": spell_formula(any(is_centred(config, method) for method in methods))}
+    def has_centred_scores(self, config: PruningConfig) -> bool:
+        """Return whether DICE or Delete has its centred formula in a cell."""
+        return any(is_centred(config, method) for method in self.list_methods(config))
 
     def count_trainings(self, config: PruningConfig) -> int:
         """Return how many runs a cell stores."""
@@ -147,9 +143,9 @@ class Prunings:
         # In another process, too, the user has named this code.
         allow_all(value for change in self.changes for value in change.values() if is_own(value))
         config = separate_added_checks(config, find_pruning_folder)
-        for pruning in self.configure(use_model_a(config)):
+        for pruning in self.configure(resolve_workers(config)):
             check_scorable(pruning)
-        config = plan_for_methods(use_model_a(config), self.list_methods(config))
+        config = plan_for_methods(resolve_workers(config), self.list_methods(config))
         with lock_run_folder(find_pruning_folder(config)):
             if config.stage == 1 and config.overwrite and not config.stage1_dir:
                 run_stage1(config)
@@ -295,7 +291,7 @@ def keeps_top_scores(config: PruningConfig) -> bool:
     if config.selection or config.train_ratio == AUTO:
         return get_selection_entry(config.selection).is_ranking
     try:
-        return is_top_by_default(config, load_data(use_model_a(config)).task)
+        return is_top_by_default(config, load_data(resolve_workers(config)).task)
     except UsageError:  # the cell reports it in its turn
         return False
 

@@ -5,6 +5,7 @@ A cell of the grid is one setting with one seed. Its prunings share stage 1, the
 
 from __future__ import annotations
 
+import contextlib
 import dataclasses
 import itertools
 import os
@@ -17,15 +18,17 @@ from decentralized.pruning.experiment.cell_prunings import Prunings
 from decentralized.pruning.experiment.reused_runs import reuse_runs
 from decentralized.pruning.outputs.score_table import join_score_tables
 from decentralized.training import grid
-from decentralized.training.grid_fairness import warn_of_unequal_cells
 from decentralized.training.grid_plan import name_grid, plan_cells
 from decentralized.training.runner import follow_first_seed
 from decentralized.training.storage.resolve import find_pruning_folder, resolve_command
 from decentralized.training.storage.run_folder import find_run_folder, lock_run_folder, name_run
-from decentralized.utils.config.conditions import check_given, check_options, name_option, without_effect
+from decentralized.utils.config.conditions import check_options, name_option, without_effect
+from decentralized.utils.config.idle_flags import check_given
 from decentralized.utils.config.parser import parse, read_flags
-from decentralized.utils.config.pruning_flags import PruningCommand, PruningConfig
+from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.errors import UsageError, name_flag
+from decentralized.utils.process.command import refuse_without_memory
+from decentralized.utils.process.progress import say_once
 from decentralized.utils.process.shell_words import join_words
 from decentralized.utils.registry import INFLUENCE, is_of_user
 from decentralized.utils.stored.folder_reader import RunFolder
@@ -64,7 +67,7 @@ def plan_experiment(argv: Sequence[str]) -> Plan:
     needs_methods = "--methods" not in words and any(is_of_user(INFLUENCE, method) for method in methods)
     if needs_methods:  # so that the options and the names of all of them are known in every pruning
         first_values += ["--methods", *methods]
-    axes, settings = grid.list_cells([*words, *first_values], PruningCommand)
+    axes, settings = grid.list_cells([*words, *first_values], PruningConfig)
     check_experiment(settings[0].config, axes)
     prunings = read_prunings(settings[0].words, shared)
     warn_of_idle_flags(settings[0], prunings, ["methods"] if needs_methods else [])
@@ -72,7 +75,7 @@ def plan_experiment(argv: Sequence[str]) -> Plan:
     name = name_grid(as_given, axes | shared, prunings.changes)
     first = settings[0].config
     if axes:
-        settings = grid.place_cells(settings, name)
+        settings = grid.place_cells(share_formula(settings, prunings), name)
         folder = Path(settings[0].config.results_dir)
         has_seed_folders = True
         if RunFolder(folder).stage1.has_run and not RunFolder(folder).list_experiments():
@@ -96,7 +99,6 @@ def run_plan(plan: Plan, command: str, is_in_process: bool = False) -> tuple[Pat
     config = plan.cells[0].config
     trainings = prunings.count_trainings(config)
     cost = prunings.estimate_cost(config)
-    warn_of_unequal_cells(plan.cells, prunings.find_formula)
     with lock_run_folder(folder):
         cells = plan_cells(plan.cells, trainings, cost, prunings.count_finished, prunings.introduce, is_in_process)
         results = grid.run_cells(cells, prunings.run_cell)
@@ -124,6 +126,16 @@ def update_run_report(run: RunFolder) -> None:
         write_report(run)
 
 
+def share_formula(cells: Sequence[grid.Cell], prunings: Prunings) -> list[grid.Cell]:
+    """Give DICE and Delete their published formulas in all cells, if the training of some is too short for others."""
+    with contextlib.suppress(UsageError), refuse_without_memory():  # a cell reports its faults in its turn
+        if len({prunings.has_centred_scores(cell.config) for cell in cells}) > 1:
+            say_once("some trainings are short, so DICE and Delete use their published formulas in all of them")
+            configs = [dataclasses.replace(cell.config, score_formula="published") for cell in cells]
+            return [dataclasses.replace(cell, config=config) for cell, config in zip(cells, configs, strict=True)]
+    return list(cells)
+
+
 def drop_methods(cell: grid.Cell) -> grid.Cell:
     """Return a cell with the default ``--methods``."""
     return dataclasses.replace(cell, config=dataclasses.replace(cell.config, methods=PruningConfig.methods))
@@ -132,7 +144,7 @@ def drop_methods(cell: grid.Cell) -> grid.Cell:
 def warn_of_idle_flags(setting: grid.Cell, prunings: Prunings, added: Sequence[str]) -> None:
     """Warn of each flag for scores and pruning that none of the prunings reads, except the ``added`` ones."""
     configs = [dataclasses.replace(setting.config, stage=2, **change) for change in prunings.changes]
-    flags = read_flags(PruningCommand, setting.words, "")
+    flags = read_flags(PruningConfig, setting.words, "")
     idle = {name: value for name, value in flags.items() if not hasattr(grid.GridConfig, name) and name not in added}
     if setting.config.stage == 1:
         configs += [dataclasses.replace(configs[0], pruning_algorithm=method) for method in idle.pop("methods", ())]
@@ -166,16 +178,16 @@ def read_prunings(words: Sequence[str], shared: Mapping[str, Sequence[str]]) -> 
     changes = []
     for values in itertools.product(*shared.values()):
         own_words = [f"--{name}={value}" for name, value in zip(shared, values, strict=True)]
-        config = parse(PruningCommand, [*words, *own_words], "", varied=True)
+        config = parse(PruningConfig, [*words, *own_words], "", varied=True)
         change = {name: getattr(config, name) for name in WITHIN_CELL}
         if change not in changes:
             changes.append(change)
-    return Prunings(changes, read_flags(PruningCommand, words, "").get("methods", ()))
+    return Prunings(changes, read_flags(PruningConfig, words, "").get("methods", ()))
 
 
 def split_seeds(setting: grid.Cell, has_seed_folders: bool) -> list[grid.Cell]:
     """Return a cell for each seed of a setting."""
-    config = dataclasses.replace(setting.config, model=setting.config.model_A or setting.config.model)
+    config = setting.config
     if config.seeds == 1 and not has_seed_folders:
         return [dataclasses.replace(setting, name=name_run(config), config=config)]
     cells = []

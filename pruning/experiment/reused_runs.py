@@ -10,12 +10,13 @@ import dataclasses
 from collections.abc import Sequence
 from pathlib import Path
 
+from decentralized.training.core.data_split import resolve_workers
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.core.run_identity import list_changed_settings
 from decentralized.training.grid import Cell
 from decentralized.training.scoring.stage1 import choose_objective
 from decentralized.training.setup.build import build
-from decentralized.training.storage.resolve import find_pruning_folder, use_model_a
+from decentralized.training.storage.resolve import find_pruning_folder
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.digest import digest_json
 from decentralized.utils.errors import UsageError
@@ -61,7 +62,7 @@ def find_same_run(config: PruningConfig, runs: dict[str, list[Path]]) -> Path | 
     """Return the run of a configuration with the most trainings; None if there is none, or one is in its own folder."""
     if not runs or config.ledger or RunFolder(find_pruning_folder(config)).stage1.has_run:
         return None
-    config = use_model_a(config)
+    config = resolve_workers(config)
     if not (candidates := runs.get(digest_json(list_changed_settings(config)))):
         return None
     job = build(config)

@@ -24,7 +24,6 @@ from decentralized.utils.stored.pruning_sentences import (
     advise_score_control,
     describe_comparison,
     find_result,
-    format_share,
     has_fallen_back,
     recommend_stage1,
 )
@@ -40,10 +39,10 @@ def publish_run(stage1: FinishedRun, results: dict[str, Any], check: SampleRecor
     comparison = results.get("comparison")
     if isinstance(stage1, Stage1) and method and method != "noprune":
         write_node_view(stage1, method)
-    if config.plots and "small_share" not in results:  # two shares fill the screen already
+    if config.plots:
         announce_drawing(config.quiet)
     if comparison:
-        print_comparison(stage1, comparison, results.get("small_share"))
+        print_comparison(stage1, comparison)
     data_lines = publish_stage2(stage1, comparison, check) if comparison or check else []
     if data_lines and (check or (has_advice(stage1) and config.dataset_name in OF_USERS)):
         print("\n".join(data_lines))
@@ -59,16 +58,14 @@ def publish_run(stage1: FinishedRun, results: dict[str, Any], check: SampleRecor
     publish_results(stage1)
 
 
-def print_comparison(stage1: FinishedRun, comparison: dict[str, Any], smaller: dict[str, Any] | None) -> None:
-    """Print the table, the verdict and the new models. ``smaller``: the comparison of a further share."""
-    print(describe_comparison(comparison, has_advice(stage1), smaller))
-    if has_advice(stage1) and (advice := advise_score_control(smaller or comparison, stage1.run_dir)):
+def print_comparison(stage1: FinishedRun, comparison: dict[str, Any]) -> None:
+    """Print the table, the verdict and the new models."""
+    print(describe_comparison(comparison, has_advice(stage1)))
+    if has_advice(stage1) and (advice := advise_score_control(comparison, stage1.run_dir)):
         print(advice)
     print(describe_new_model(stage1, comparison))
     if setback := describe_setback(stage1, comparison):
         print(setback)
-    if smaller:
-        print(f"model on {format_share(smaller['ratio'])}: {locate_new_model(stage1.folder, smaller)}")
 
 
 def describe_new_model(stage1: FinishedRun, comparison: dict[str, Any]) -> str:
@@ -109,8 +106,7 @@ def summarize(folder: Path, results: list[dict[str, Any]], plots: bool) -> None:
     for name in [name for name in SUMMARIES if name != "comparison" and all(name in one for one in results)]:
         print(SUMMARIES[name](folder, [one[name] for one in results]))
     if all("comparison" in one for one in results):
-        smaller = [one["small_share"] for one in results if "small_share" in one]
-        print(summarize_comparisons(folder, [one["comparison"] for one in results], smaller))
+        print(summarize_comparisons(folder, [one["comparison"] for one in results]))
     if plots:
         from decentralized.visualization.plots.figures import plot_folder
 

@@ -8,23 +8,26 @@ from typing import Any
 
 from decentralized.pruning.outputs.score_table import join_score_tables, write_score_table
 from decentralized.training.scoring.method_limits import reads_last_model
+from decentralized.training.scoring.reliability import suggest_smooth_network
 from decentralized.training.scoring.scoring_needs import plan_for_methods
 from decentralized.training.scoring.stage1 import open_stage1, run_stage1
-from decentralized.utils.config.conditions import check_given, check_options
+from decentralized.utils.config.conditions import check_options
+from decentralized.utils.config.idle_flags import check_given
 from decentralized.utils.config.parser import make_config
-from decentralized.utils.config.pruning_flags import SCORING_FLAGS, PruningCommand, PruningConfig
+from decentralized.utils.config.pruning_flags import SCORING_FLAGS, PruningConfig
+from decentralized.utils.registry import EXACT_METHOD
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_result import Result
 from decentralized.utils.stored.sentences import describe_guessing, describe_result
 
 
-def configure_command(given: Mapping[str, Any]) -> tuple[PruningCommand, list[str]]:
+def configure_command(given: Mapping[str, Any]) -> tuple[PruningConfig, list[str]]:
     """Return the configuration of the ``given`` flags, and the methods that only score."""
     named = [given.get("pruning_algorithm"), *given.get("methods", ())]
     methods = [name for name in named if name and name not in ("random", "noprune")]
     if given.get("stage") != 1 or not methods:
-        return make_config(PruningCommand, given), []
-    config = make_config(PruningCommand, given, varied=True)
+        return make_config(PruningConfig, given), []
+    config = make_config(PruningConfig, given, varied=True)
     check_options(config, config.option, config.stage2_option)
     check_given(config, {name: value for name, value in given.items() if name not in SCORING_FLAGS})
     return config, methods
@@ -38,6 +41,8 @@ def score_seed(config: PruningConfig, methods: list[str]) -> dict[str, Any]:
     is_replayed = not all(reads_last_model(method, vars(config)) for method in methods)
     stage1 = open_stage1(config, is_replayed=is_replayed)
     print_stage1(config, stage1.summary)
+    if EXACT_METHOD in methods:
+        suggest_smooth_network(stage1.job)
     for method in methods:
         stage1.scores(method)
     print(f"scores: {write_score_table(stage1)}")

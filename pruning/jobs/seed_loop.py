@@ -8,7 +8,6 @@ from typing import Any
 
 from decentralized.pruning.jobs.publishing import summarize
 from decentralized.pruning.jobs.scoring_only import configure_command, join_scores, score_seed
-from decentralized.pruning.jobs.small_share import needs_small_share
 from decentralized.pruning.outputs.training_plan import describe_plan
 from decentralized.training.runner import each_seed
 from decentralized.training.storage.resolve import find_pruning_folder, resolve_command
@@ -18,16 +17,14 @@ from decentralized.utils.process.pending_results import run_each
 from decentralized.utils.stored.stopwatch import time_command
 
 
-def run_seeds(user_flags: Mapping[str, Any], run: Callable[..., dict[str, Any]]) -> None:
+def run_seeds(user_flags: Mapping[str, Any], run: Callable[[Any], dict[str, Any]]) -> None:
     """Call ``run`` for each seed, unless the flags ask only for scores. Summarize several seeds."""
     requested, methods = configure_command(user_flags)
     config = resolve_command(requested, user_flags)
     folder = find_pruning_folder(config)
-    has_small_share = needs_small_share(config, user_flags)
-    prune_seed = partial(run, has_small_share=has_small_share)
-    stopwatch = time_command(folder, describe_plan(config, has_small_share), config.quiet)
+    stopwatch = time_command(folder, describe_plan(config), config.quiet)
     with stopwatch, lock_run_folder(folder), explain_interrupt(lambda: describe_progress(folder)):
-        results = run_each(partial(score_seed, methods=methods) if methods else prune_seed, each_seed(config))
+        results = run_each(partial(score_seed, methods=methods) if methods else run, each_seed(config))
         if len(results) > 1:
             if methods or (config.stage == 2 and (config.prunes_by or config.sweep)):
                 join_scores(folder, config)

@@ -27,15 +27,12 @@ from decentralized.utils.stored.run_result import BESIDE, Metric
 STAGES = ("stage2", "control", "stage1")
 
 
-def summarize_comparisons(
-    folder: Path, records: Sequence[dict[str, Any]], smaller: Sequence[dict[str, Any]] = ()
-) -> str:
-    """Write the comparison over seeds, and return it as lines. ``smaller``: the comparisons of a further share."""
-    of_smaller = merge_comparisons(folder, smaller) if len(smaller) == len(records) else None
+def summarize_comparisons(folder: Path, records: Sequence[dict[str, Any]]) -> str:
+    """Write the comparison over seeds, and return it as lines."""
     record = merge_comparisons(folder, records)
     lines = [
         f"mean and standard deviation of {len(records)} seeds:",
-        pruning_sentences.describe_comparison(record, smaller=of_smaller),
+        pruning_sentences.describe_comparison(record),
         pruning_sentences.advise_score_control(record, folder),
     ]
     return "\n".join(filter(None, lines))

@@ -88,8 +88,7 @@ def list_data_flags(run: FinishedRun) -> dict[str, Any]:
     values |= {name: getattr(config, name) for name in SAME_SAMPLES}
     if config.has_added_checks:
         values["checked_labels"] = "val"
-    defaults = Config.choose_defaults({name: values[name] for name in ("dataset_name", "dataset_path")})
-    return {name: value for name, value in values.items() if value != defaults.get(name, getattr(Config, name))}
+    return {name: value for name, value in values.items() if value != getattr(Config, name)}
 
 
 def format_flag(name: str, value: Any) -> str:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from decentralized.pruning.stage2.folders import SMALL_SHARE
 from decentralized.pruning.stage2.placed_plan import has_full_control, has_random_control
 from decentralized.pruning.stage2.stage2_record import Origin
 from decentralized.training.storage.resolve import find_pruning_folder
@@ -14,18 +13,16 @@ from decentralized.utils.stored.sentences import describe_trainings
 from decentralized.utils.wording import count_noun
 
 
-def describe_plan(config: PruningConfig, has_small_share: bool) -> str:
-    """Return which trainings a command makes. The first pruning of a newcomer's digits leaves that to its bars."""
+def describe_plan(config: PruningConfig) -> str:
+    """Return which trainings a command makes."""
     runs = RunFolder(find_pruning_folder(config)).locate_seeds(config.seed, config.seeds)
     has_stage1 = bool(config.stage1_dir) or all(run.stage1.is_finished for run in runs)
-    if has_stage1 and has_small_share and config.seeds == 1:
-        return ""
     is_replaced = config.stage == 1 and config.overwrite and not config.stage1_dir
     trainings = [] if has_stage1 and not is_replaced else ["stage 1 on all samples"]
     if config.compare_alone:
         trainings.append("each worker alone")
     if config.stage == 2:
-        trainings += list_inspections(config) + list_second_stages(config, has_small_share)
+        trainings += list_inspections(config) + list_second_stages(config)
     return describe_trainings(trainings, config.seeds, config.resume)
 
 
@@ -41,7 +38,7 @@ def list_inspections(config: PruningConfig) -> list[str]:
     return trainings
 
 
-def list_second_stages(config: PruningConfig, has_small_share: bool) -> list[str]:
+def list_second_stages(config: PruningConfig) -> list[str]:
     """Return each stage 2 with its controls."""
     trainings = []
     stage2 = name_stage2(config)
@@ -54,8 +51,6 @@ def list_second_stages(config: PruningConfig, has_small_share: bool) -> list[str
         if config.chooses or config.prune_steps > 1 or get_selection_entry(config.selection).count_trainings:
             trainings.append("those that choose the samples")
         trainings.append(describe_stage2(config, config.train_ratio))
-        if has_small_share:
-            trainings.append(describe_stage2(config, SMALL_SHARE))
     if has_full_control(config) and (config.prunes_by != "noprune" or config.sweep):
         is_long = config.is_continued and (config.stage2_epochs or 0) >= config.epochs
         control = "that network on all samples" if config.has_other_network else EQUAL_STEPS

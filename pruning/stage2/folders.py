@@ -25,10 +25,11 @@ from decentralized.pruning.stage2.stage2_record import (
     name_judge,
 )
 from decentralized.pruning.stage2.stage2_settings import read_basis
+from decentralized.training.core.data_split import resolve_workers
 from decentralized.training.scoring.own_methods import digest_method, label_method, strip_code
 from decentralized.training.scoring.stage1 import FinishedRun, Stage1
 from decentralized.training.storage import stored_run
-from decentralized.training.storage.resolve import find_pruning_folder, use_model_a
+from decentralized.training.storage.resolve import find_pruning_folder
 from decentralized.training.storage.run_folder import format_name
 from decentralized.utils.config.from_record import stage1_at
 from decentralized.utils.config.pruning_flags import OF_SCORES, PruningConfig
@@ -39,7 +40,6 @@ from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_files import read_json, write_json
 from decentralized.utils.stored.upgrade import is_older
 
-SMALL_SHARE = 0.2  # of pruning/jobs/small_share.py
 OF_CODE = ("code", "rule")  # the digests of the user's method and selection that last chose the samples of a pruning
 
 # ---- names ----------------------------------------------------------------------------------------------------------
@@ -129,7 +129,7 @@ def avoid_other_training(config: PruningConfig, usual: Path) -> Path:
     if config.is_continued:  # its name has its length
         return usual
     epochs = config.stage2_epochs or config.epochs
-    network = format_name(config.model_B or config.model_A or config.model)
+    network = format_name(config.model_B or config.model)
     own = usual.with_name(f"{usual.name}_epochs{epochs:g}" + (f"_{network}" if config.model_B else ""))
     if RunFolder(own).has_run:
         return own
@@ -214,7 +214,7 @@ def has_other_settings(config: PruningConfig, run_dir: Path) -> bool:
     if any(getattr(config, name) not in (None, stored.get(name)) for name in OF_SCORES):
         return True
     record = stored_run.read_run_record(stage1)
-    asked = stored_run.use_stored_length(use_model_a(config), record["config"])
+    asked = stored_run.use_stored_length(resolve_workers(config), record["config"])
     return bool(stored_run.list_other_settings(asked, record))
 
 
@@ -270,15 +270,15 @@ def is_same_pruning(then: dict[str, Any] | None, now: dict[str, Any]) -> bool:
 
 
 def is_only_control(run_dir: Path) -> bool:
-    """Return whether a finished run was trained unasked: as a random control, or as the further small share. A
-    requested random pruning has ``random`` as its method or among those of its sweep, or a comparison of its own."""
+    """Return whether a finished run was trained unasked, as a random control. A requested
+    random pruning has ``random`` as its method or among those of its sweep, or a comparison of its own."""
     if not all((run_dir / f"{name}.json").exists() for name in ("config", "summary")):
         return False
     record = read_json(RunFolder(run_dir).config_path)
     try:
         config, pruning = record["config"], record["pruning"]
         if pruning["algorithm"] != "random":
-            return pruning["ratio"] == SMALL_SHARE and config["train_ratio"] != SMALL_SHARE and not config["sweep"]
+            return False
         is_swept = pruning["ratio"] in config["sweep"] and "random" in config["methods"]
         is_compared = run_dir.with_name(f"{comparison_name(run_dir)}.json").exists()
         return config["pruning_algorithm"] != "random" and not is_swept and not is_compared

@@ -19,7 +19,7 @@ from decentralized.training.core.new_labels import read_new_labels
 from decentralized.training.storage.resolve import resolve_command
 from decentralized.utils import user_code
 from decentralized.utils.config.parser import parse
-from decentralized.utils.config.pruning_flags import PruningCommand
+from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.errors import UsageError
 from decentralized.visualization.reading.run_rows import find_runs, group_comparable
 from tests.api.small_data import QUICK
@@ -183,5 +183,5 @@ def test_a_bare_pruning_points_to_the_last_run(train, tmp_path, capsys):
     folder = train((X, Y)).folder
     for more in (["--dataset_name", "digits"], []):
         words = ["--results_dir", str(tmp_path), "--pruning_algorithm", "if", "--stage", "2", *more]
-        resolve_command(parse(PruningCommand, words, ""), words)
+        resolve_command(parse(PruningConfig, words, ""), words)
         assert (f"--stage1_dir {folder}" in capsys.readouterr().err) == (not more)

@@ -21,7 +21,6 @@ from decentralized.training.prediction.trained_model import open_model
 from decentralized.training.setup.build import build
 from decentralized.utils.args import Config
 from decentralized.utils.config.parser import make_config
-from decentralized.utils.config.presets import FINE_TUNING_SGD
 from decentralized.valuation.args import ValuationConfig
 from tests import import_beside_torchvision
 from tests.command import same_tensors, train
@@ -157,16 +156,16 @@ def test_only_small_square_images_of_one_size_are_left_to_the_network(sizes, sid
 
 
 def test_flags_win_over_the_defaults_of_fine_tuning():
-    assert configure(pretrained=True).lr == FINE_TUNING_SGD["lr"]
+    assert configure(pretrained=True).lr == 0.004
     assert configure(pretrained=True, lr=0.05).lr == 0.05
-    assert configure(pretrained=True, momentum=0.9).lr < FINE_TUNING_SGD["lr"]
+    assert configure(pretrained=True, momentum=0.9).lr < 0.004
     assert configure(pretrained=True, model="squeezenet").optimizer == "sgd"
 
 
 def test_recipes_and_applications_keep_the_small_rate():
-    assert configure(pretrained=True, recipe="skewed").lr == FINE_TUNING_SGD["lr"]
+    assert configure(pretrained=True, recipe="skewed").lr == 0.004
     valuation = make_config(ValuationConfig, {"model": "resnet18", "pretrained": True})
-    assert valuation.lr <= FINE_TUNING_SGD["lr"] and valuation.epochs == ValuationConfig.epochs
+    assert valuation.lr <= 0.004 and valuation.epochs == ValuationConfig.epochs
 
 
 @pytest.mark.slow

@@ -12,7 +12,7 @@ from decentralized.training import export
 from decentralized.training.run_start import describe_slow_training, introduce_run
 from decentralized.training.setup.build import build
 from decentralized.utils.args import Config
-from decentralized.utils.config.network_defaults import QUICK_NETWORKS
+from decentralized.utils.config.network_kinds import QUICK_NETWORKS
 from decentralized.utils.config.parser import parse
 from tests.command import LONGER, load, prune, same_tensors, train, train_until_killed
 

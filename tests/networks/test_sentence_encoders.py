@@ -16,7 +16,7 @@ from decentralized.networks import features
 from decentralized.networks.lora import add_lora
 from decentralized.utils import hub
 from decentralized.utils.config.defaults import find_defaults
-from decentralized.utils.config.preset_conditions import models_language
+from decentralized.utils.config.network_kinds import models_language
 from decentralized.utils.errors import UsageError
 from tests.command import refused
 from tests.networks import test_published_networks as published

@@ -17,6 +17,7 @@ from decentralized.networks import load_model
 from decentralized.networks.architectures.smooth import ENLARGED, SCALE, ResidualBlock, enlarge_weights, smooth_layers
 from decentralized.training.setup.build import make_network, warn_of_large_rate
 from decentralized.utils.args import Config
+from decentralized.utils.config.defaults import choose_defaults
 from decentralized.utils.errors import UsageError
 from tests.command import refused
 
@@ -117,7 +118,7 @@ def test_a_large_rate_causes_a_warning(recwarn):
 
 
 def test_the_scored_network_has_its_defaults():
-    assert Config.choose_defaults({"model_A": "resnet9_smooth"})["lr"] == 0.004
+    assert choose_defaults(Config, {"model": "resnet9_smooth"})["lr"] == 0.004
 
 
 @pytest.mark.parametrize("layer", [nn.MaxPool2d(3, dilation=(1, 2)), nn.AdaptiveMaxPool1d(1, return_indices=True)])

@@ -195,7 +195,7 @@ def test_the_advised_share_suits_the_smallest_worker():
 
 def test_a_retrained_ridge_regression_is_solved(tmp_path):
     flags = {"protocol": "ridge", "model": "mlp", "results_dir": str(tmp_path), "quiet": True}
-    run = stage1.open_stage1(PruningConfig(**flags, **PruningConfig.choose_defaults(flags)))
+    run = stage1.open_stage1(PruningConfig(**flags))
     assert torch.allclose(run.retrain_on(run.job.train_ids).run.final(), run.run.final(), atol=1e-4)
 
 

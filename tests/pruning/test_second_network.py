@@ -5,15 +5,16 @@ import pytest
 from decentralized import main_pruned
 from decentralized.utils.args import Config
 from decentralized.utils.config.parser import parse
-from decentralized.utils.config.pruning_flags import OF_A_NETWORK, PruningCommand, read_network_settings
-from decentralized.utils.config.second_network import divide_flags
+from decentralized.utils.config.pruning_flags import PruningConfig
+from decentralized.utils.config.second_network import OF_A_NETWORK
 from decentralized.utils.stored.run_files import read_partition
 from tests.command import load, prune
 
 
 @pytest.mark.parametrize("both, first, second", [
     ("--model cnn_quick --model_B squeezenet", "--model cnn_quick", "--model squeezenet"),
-    ("--model_B cnn_quick --lr 0.05 --epochs 40", "", "--model cnn_quick --lr 0.05 --epochs 40"),
+    ("--model_B cnn_quick --lr 0.1 --epochs 4", "--lr 0.1 --epochs 4", "--model cnn_quick --lr 0.1 --epochs 4"),
+    ("--model_B cnn_quick --lr 0.05 --epochs 40", "", "--model cnn_quick"),  # which restates stage 1
     ("--model_A cnn_quick --model_B resnet18 --pretrained", "--model cnn_quick", "--model resnet18 --pretrained"),
     ("--model resnet18 --model_B mlp --pretrained", "--model resnet18 --pretrained", "--model mlp"),
     ("--model resnet18 --model_B resnet50 --pretrained", "--model resnet18 --pretrained",
@@ -26,25 +27,10 @@ from tests.command import load, prune
      "--model mlp --scheduler constant"),
 ])  # fmt: skip
 def test_each_network_has_the_settings_of_its_own_command(both, first, second):
-    config = parse(PruningCommand, both.split(), "")
+    config = parse(PruningConfig, both.split(), "")
     for settings, flags in ((vars(config), first), (vars(config) | config.changes_for_model_b, second)):
         alone = vars(parse(Config, flags.split(), ""))
         assert {name: settings[name] for name in OF_A_NETWORK} == {name: alone[name] for name in OF_A_NETWORK}
-
-
-@pytest.mark.parametrize("first, second, schedule", [
-    ("linear", "resnet_quick", "cosine"), ("resnet_quick", "mlp", "linear"), ("linear", "mlp", "constant"),
-])  # fmt: skip
-def test_a_replay_keeps_the_schedule_of_the_second_network(first, second, schedule):
-    config = parse(PruningCommand, ["--model", first, "--model_B", second, "--scheduler", schedule], "")
-    replayed = divide_flags({"config": "config.json"}, config.to_json())
-    settings = read_network_settings(replayed["model_B_settings"])
-    assert settings.get("scheduler", config.scheduler) == schedule
-
-
-def test_a_shared_schedule_is_not_among_the_settings_of_the_second_network():
-    config = parse(PruningCommand, "--model cnn_quick --model_B mlp --scheduler multistep".split(), "")
-    assert "scheduler" not in config.changes_for_model_b
 
 
 @pytest.mark.slow
@@ -69,5 +55,5 @@ def test_a_small_network_chooses_for_a_pretrained_one(tmp_path, publish, capsys)
         assert set(kept) < set(shard) and len(kept) == round(0.6 * len(shard))
     replay = ["--config", str(first / "config.json"), "--results_dir", str(tmp_path), "--no-plots"]
     assert main_pruned.main(replay) == 0 and "have changed" not in capsys.readouterr().err
-    assert parse(PruningCommand, [*replay, "--lr", "0.3"], "").changes_for_model_b["lr"] == 0.3
-    assert parse(PruningCommand, [*replay, "--model_B", "resnet50"], "").changes_for_model_b["pretrained"]
+    assert parse(PruningConfig, [*replay, "--lr", "0.3"], "").changes_for_model_b["lr"] == 0.3
+    assert parse(PruningConfig, [*replay, "--model_B", "resnet50"], "").changes_for_model_b["pretrained"]

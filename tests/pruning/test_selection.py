@@ -18,7 +18,7 @@ from decentralized.training.labels.pruning_doubts import suspect_labels
 from decentralized.training.scoring.stage1 import open_stage1
 from decentralized.training.storage.resolve import resolve_command
 from decentralized.utils.config.parser import parse
-from decentralized.utils.config.pruning_flags import PruningCommand, PruningConfig
+from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.stored.run_files import read_partition
 from decentralized.utils.stored.score_files import read_scores
 from tests.command import arguments, load, prune, refused, summary
@@ -261,7 +261,7 @@ def test_an_unfinished_run_of_main_and_one_with_fewer_seeds_are_not_taken(tmp_pa
     same = ["--results_dir", str(tmp_path), "--max_train", "200", "--max_rounds", "1", "--no-plots"]
 
     def find_model(*more):
-        return resolve_command(parse(PruningCommand, [*same, *more], ""), [*same, *more]).model
+        return resolve_command(parse(PruningConfig, [*same, *more], ""), [*same, *more]).model
 
     assert main.main(same) == 0
     assert [find_model(*more) for more in ([], ["--sweep", "0.5"], ["--wrong_labels", "drop"])] == ["cnn"] * 3

@@ -40,7 +40,7 @@ from decentralized.utils.config import defaults
 from decentralized.utils.config.augmentation import may_mirror_own_images
 from decentralized.utils.config.data_flags import ReaderFlags
 from decentralized.utils.config.fields import select_group
-from decentralized.utils.config.preset_conditions import ProvisionalName, models_language
+from decentralized.utils.config.network_kinds import models_language
 from decentralized.utils.errors import UsageError, spell_flags
 from decentralized.utils.process.command import compute_once
 from decentralized.utils.process.progress import say_once
@@ -121,21 +121,28 @@ def resolve_workers(config: C) -> C:
     config = choose_image_size(config, load_data)
     config = fit_lengths(config, load_data)
     config = count_workers(config)
-    is_network_open = isinstance(config.model, ProvisionalName)
-    if config.epochs is not None and config.min_shard is not None and not is_network_open:
+    if not defaults.needs_table_size(config):
         return config
     dataset = load_data(config)
     rows = len(split_ids(config, dataset)[0])
-    found: dict[str, Any] = {}
-    if is_network_open:
-        found["model"] = defaults.choose_network_by_width(rows, len(dataset.reading.get("columns", ())))
-    if config.epochs is None:
-        found["epochs"] = defaults.choose_table_epochs(rows, config.num_workers, config.batch_size)
     if config.min_shard is None:
         fitting = max(1, rows // (3 * config.num_workers))  # a third of the mean, which random shards soon reach
         is_lower = config.partition_kind == "dirichlet" and fitting < Config.min_shard
-        found["min_shard"] = fitting if is_lower else Config.min_shard
-    return dataclasses.replace(config, **found)
+        config = dataclasses.replace(config, min_shard=fitting if is_lower else Config.min_shard)
+    return defaults.fit_to_table(config, rows, len(dataset.reading.get("columns", ())))
+
+
+def has_colour_images(config: Config) -> bool:
+    """Return whether the samples are images with three channels."""
+    dataset = load_data(config)
+    return dataset.pictures and dataset.channels == 3
+
+
+def count_owners(config: Config) -> int:
+    """Return how many owners have training samples."""
+    dataset = load_data(config)
+    train_ids, _ = split_ids(config, dataset)
+    return 0 if dataset.owners is None else len(dataset.owners.owner_n[train_ids].unique())
 
 
 def count_workers(config: C) -> C:

@@ -19,7 +19,7 @@ from decentralized.networks.input_size import read_input_size
 from decentralized.networks.weight_files import read_state
 from decentralized.training.core.start_model import find_start
 from decentralized.utils.args import Config
-from decentralized.utils.config.network_defaults import is_fine_tuning
+from decentralized.utils.config.network_kinds import is_fine_tuning
 from decentralized.utils.process.progress import say_once
 from decentralized.utils.registry import get_reader_name
 

@@ -26,7 +26,7 @@ from decentralized.training.core.frozen_features import FrozenNetwork
 from decentralized.training.core.run_identity import Identity
 from decentralized.utils.args import Config
 from decentralized.utils.config.conditions import WITHOUT_SERVER
-from decentralized.utils.config.origins import is_preset
+from decentralized.utils.config.defaults import is_default
 from decentralized.utils.random import derive_seed
 from decentralized.utils.scheduler import learning_rate
 from decentralized.workers.engines.engine import Engine
@@ -192,7 +192,7 @@ class Job:
         c, ends = self.config, [*(end for end in self.restarts if end < made), made]
         longest = max(end - start for start, end in zip([0, *ends], ends, strict=False))
         where = "between --restarts" if self.restarts else "of the run"
-        if c.warmup_step > longest and not is_preset(c, "warmup_step"):
+        if c.warmup_step > longest and not is_default(c, "warmup_step"):
             warnings.warn(
                 f"--warmup_step {c.warmup_step} is longer than the {longest} rounds {where}, so the learning rate "
                 "never reaches --lr",

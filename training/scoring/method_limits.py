@@ -23,8 +23,7 @@ from decentralized.training.core.data_split import load_data
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.protocols import find_derivative_obstacle, load_protocol
 from decentralized.training.scoring import formulas, own_methods
-from decentralized.utils.config.network_defaults import is_fine_tuning
-from decentralized.utils.config.presets import OF_NETWORKS
+from decentralized.utils.config.network_kinds import SMOOTH_NETWORKS, is_fine_tuning
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.errors import UsageError
 from decentralized.utils.registry import AUTO, DEEP_METHOD, EXACT_METHOD, INFLUENCE, NETWORKS, is_of_user
@@ -157,7 +156,7 @@ def doubt_flags(
         return None if smoothness >= SMOOTH else f"the metasmoothness of this run is {smoothness:.2f}; use kfac"
     if reason := find_rough_part(job):
         return doubt_fine_tuning(config, steps, method) if is_sgd and is_fine_tuning(vars(config)) else reason
-    is_converted = config.smooth_layers and config.model not in OF_NETWORKS and has_batch_norm(job.model)
+    is_converted = config.smooth_layers and config.model not in SMOOTH_NETWORKS and has_batch_norm(job.model)
     if is_converted and distance > FARTHEST_CONVERTED:
         return "with BatchNorm, --smooth_layers needs few and small steps; use kfac, a smaller --lr, or resnet9_smooth"
     if is_sgd and job.dataset.task.one_class and distance > FARTHEST:

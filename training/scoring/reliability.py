@@ -40,6 +40,7 @@ from decentralized.training.scoring.method_limits import (
     choose_explainer,
     count_planned_steps,
     doubt_flags,
+    find_rough_part,
     find_scoring_obstacle,
     plan_explainer,
 )
@@ -51,11 +52,12 @@ from decentralized.training.scoring.stage1 import (
     describe_objective,
     warn_of_small_validation,
 )
+from decentralized.utils.config.network_kinds import is_fine_tuning
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.digest import digest_tensors
 from decentralized.utils.errors import UsageError
-from decentralized.utils.process.progress import Progress, bar, ignored
-from decentralized.utils.registry import AUTO, BASELINES, get_selection_entry
+from decentralized.utils.process.progress import Progress, bar, ignored, say_once
+from decentralized.utils.registry import AUTO, BASELINES, EXACT_METHOD, get_selection_entry
 from decentralized.utils.statistics import mean_interval
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.pruning_sentences import UNSCORED, spell_method
@@ -95,6 +97,14 @@ def introduce_pruning(config: PruningConfig, job: Job) -> None:
         return None if is_measured else doubt_flags(config, job, steps, method)
 
     warn_of_flags(config, job, pruning, doubt, plan_explainer(config, job) if config.explain else None)
+    if is_measured or config.edges or (config.prunes_by == EXACT_METHOD and not pruning):
+        suggest_smooth_network(job)
+
+
+def suggest_smooth_network(job: Job) -> None:
+    """Name a network that suits ``cascade``, if this one does not."""
+    if find_rough_part(job) and not is_fine_tuning(vars(job.config)):
+        say_once(f"cascade needs a smooth training, which {job.config.model} lacks: --model cnn_smooth_stem suits it")
 
 
 def warn_of_unreliable_scores(stage1: Stage1) -> None:

@@ -23,7 +23,7 @@ from decentralized.attribution.if_variants import load_ekfac
 from decentralized.attribution.method import load_method
 from decentralized.data.display import as_plotted, describe_inputs
 from decentralized.pruning.choosing.selections import check_selection, choose_selection
-from decentralized.training.core.data_split import load_data
+from decentralized.training.core.data_split import load_data, resolve_workers
 from decentralized.training.core.judge_features import open_network, read_full_images
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.core.validation_set import (
@@ -51,7 +51,7 @@ from decentralized.training.setup.build import build
 from decentralized.training.storage import checkpoint
 from decentralized.training.storage.added_checks import separate_added_checks, trust_held_out_labels
 from decentralized.training.storage.known_judges import recognize_judge
-from decentralized.training.storage.resolve import find_pruning_folder, use_model_a
+from decentralized.training.storage.resolve import find_pruning_folder
 from decentralized.training.storage.run_folder import find_run_folder
 from decentralized.training.storage.same_run import CannotGoOn, check_same_network, check_same_run, check_same_training
 from decentralized.training.storage.stored_run import StoredRun, advise_other_run, read_stored_run
@@ -213,7 +213,7 @@ def open_finished_run(
     config: PruningConfig, introduce: Introduce | None = None, is_replayed: bool = True
 ) -> FinishedRun:
     """Open stage 1 as :func:`open_stage1` does, whether or not its samples can be scored."""
-    config = use_model_a(separate_added_checks(config, find_pruning_folder))
+    config = resolve_workers(separate_added_checks(config, find_pruning_folder))
     check_packages(config)
     folder = find_pruning_folder(config)
     run_dir = RunFolder(folder).stage1.path if config.stage1_dir is None else stage1_at(config.stage1_dir)
@@ -318,7 +318,7 @@ def run_stage1(
     config: PruningConfig, run_dir: Path | None = None, introduce: Introduce | None = None
 ) -> dict[str, Any]:
     """Train stage 1 with the states that scoring replays from, and return its summary."""
-    config = use_model_a(config)
+    config = resolve_workers(config)
     if not config.wrong_labels:
         check_scorable(config)
     run_dir = run_dir or RunFolder(find_run_folder(config)).stage1.path

@@ -31,7 +31,7 @@ from decentralized.networks.weight_files import read_state
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.core.start_model import find_meaning_of_weights
 from decentralized.utils.args import Config
-from decentralized.utils.config.network_defaults import is_fine_tuning, is_published
+from decentralized.utils.config.network_kinds import is_fine_tuning, is_published
 from decentralized.utils.errors import spell_flags
 from decentralized.utils.process.progress import say_once
 from decentralized.utils.registry import NETWORKS, PRETRAINED, load

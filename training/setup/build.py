@@ -54,10 +54,10 @@ from decentralized.utils.args import Config
 from decentralized.utils.config.algorithm_flags import ShapeFlags
 from decentralized.utils.config.augmentation import resolve_augmentation
 from decentralized.utils.config.conditions import EXCHANGED
+from decentralized.utils.config.defaults import find_default
 from decentralized.utils.config.fields import select_group
-from decentralized.utils.config.network_defaults import is_fine_tuning, is_hub_fine_tuning
 from decentralized.utils.config.network_flags import SizeFlags
-from decentralized.utils.config.presets import OF_NETWORKS
+from decentralized.utils.config.network_kinds import SMOOTH_NETWORKS, is_fine_tuning, is_hub_fine_tuning
 from decentralized.utils.digest import digest_tensors
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.machine import cores
@@ -352,18 +352,16 @@ def make_network(
 
 
 def warn_of_large_rate(config: Config) -> None:
-    """Warn where a network with a learning rate of its own takes several times larger steps, as under a recipe."""
-    own = OF_NETWORKS.get(config.model)
-    margin = 4.0
-    if is_fine_tuning(vars(config)):
-        margin = 1.5  # at twice its rate, a ResNet18 fell back to chance
-        own = Config.choose_defaults({"model": config.model, "pretrained": True, "optimizer": config.optimizer})
-    if not own or config.trainable != "all" or own.get("optimizer", config.optimizer) != config.optimizer:
+    """Warn where a fine-tuning or a network for reliable scores gets a far larger learning rate than its own."""
+    is_tuning = is_fine_tuning(vars(config))
+    if not is_tuning and (config.model not in SMOOTH_NETWORKS or config.trainable != "all"):
         return
-    if config.lr * (1 - own.get("momentum", Config.momentum)) > margin * own["lr"] * (1 - config.momentum):
+    margin = 1.5 if is_tuning else 4.0  # at twice its rate, a ResNet18 fell back to chance
+    own_rate = find_default(Config, vars(config), "lr")
+    if config.lr > margin * own_rate:
         warnings.warn(
             f"--lr {config.lr:g} is large for {config.model}, which may learn badly and give unreliable scores: it is "
-            f"tuned for --lr {own['lr']:g}",
+            f"tuned for --lr {own_rate:g}",
             stacklevel=2,
         )
 

@@ -36,7 +36,7 @@ from decentralized.training.core.start_model import (
 )
 from decentralized.training.setup.blueprint import has_longer_texts
 from decentralized.utils.args import Config
-from decentralized.utils.config.network_defaults import HUB_ADAM_GAIN, HUB_FEATURE_LENGTH, is_published
+from decentralized.utils.config.network_kinds import HUB_ADAM_GAIN, HUB_FEATURE_LENGTH, is_published
 from decentralized.utils.errors import name_flag
 from decentralized.utils.process.progress import say_once
 from decentralized.utils.registry import NETWORKS

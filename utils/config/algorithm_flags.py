@@ -24,7 +24,6 @@ from decentralized.utils.config.fields import (
     flag,
     flag_group,
 )
-from decentralized.utils.config.presets import GENERAL, RECIPES
 from decentralized.utils.errors import UsageError
 from decentralized.utils.registry import AGGREGATIONS, CHAIN_ORDERS, COMPRESSIONS, NEIGHBOURS, PROTOCOLS, SERVERS
 
@@ -60,8 +59,8 @@ class ProtocolFlags:
         "all algorithms", choices=PROTOCOLS, marks="named", common=True,
     )
     recipe: str | None = flag(
-        None, help="apply a named set of flags, and print them. The recipe 'skewed' suits workers whose classes differ "
-        "widely (docs/manual/algorithms.md)", choices=tuple(RECIPES), changes_results=False, common=True,
+        None, help="take the defaults for a situation. The recipe 'skewed' suits workers whose classes differ widely "
+        "(docs/manual/algorithms.md)", choices=("skewed",), changes_results=False, common=True,
     )
     order: str = flag(
         "atc", help="with --protocol gossip: when workers average. 'atc' (adapt, then combine) averages after the "
@@ -85,11 +84,11 @@ class ProtocolFlags:
         "before it sends its model. Fractions such as 0.5 are allowed", check=POSITIVE, when=IN_EPOCHS,
     )
     worker_weights: str = flag(
-        GENERAL["worker_weights"],
+        "equal",
         help="for algorithms without a server: how much each worker's loss counts. 'equal' gives all workers "
         "the same weight. 'samples' weights a worker by its number of samples. It is the default with --model "
-        "mlp_table, mlp_wide, cnn_quick, resnet_quick or squeezenet_bn, for fine-tuning, for ResNets under gossip with "
-        "their default optimizer, and if the workers are named owners (except for time series)",
+        "mlp_table, mlp_wide, cnn_quick, resnet_quick or squeezenet_bn, for ResNets, for fine-tuning, "
+        "and if the workers are named owners (except for time series)",
         choices=("equal", "samples"), when=(WITHOUT_SERVER, SEVERAL),
     )
     server_momentum: float = flag(

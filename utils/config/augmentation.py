@@ -1,6 +1,6 @@
 """Decide what ``--augment auto`` means.
 
-A preset may choose by the length of a new run, and stores the choice as ``--photo_augment``. A stage 2 or an extended
+defaults.py chooses by the length of a new run, and stores the choice as ``--photo_augment``. A stage 2 or an extended
 run has other epochs, but keeps it.
 """
 
@@ -9,11 +9,10 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from decentralized.utils.config.network_defaults import QUICK_NETWORKS, is_fine_tuning
+from decentralized.utils.config.network_kinds import QUICK_NETWORKS, is_fine_tuning
 from decentralized.utils.registry import get_reader_name
 
 NATURAL_IMAGES = ("cifar10", "cifar100", "tinyimagenet", "imagefolder")
-FEWEST_EPOCHS_WITH_CROPS = 20
 UNMIRRORED = {"flip": "none", "crop_flip": "crop", "shift_flip": "crop"}
 
 

@@ -1,16 +1,14 @@
 """When a flag counts: each says so where it is declared (``when=``), or its group does, by one of these
 or one that stands beside it.
 
-Only flags that were given on the command line are looked at, neither defaults nor what ``--config`` replays. One that
-does nothing is warned about in a line. An ``--option`` counts where the user's code declares it, and is an error
+Only flags that were given on the command line are looked at, neither defaults nor what ``--config`` replays.
+idle_flags.py reports those that do nothing. An ``--option`` counts where the user's code declares it, and is an error
 elsewhere.
 """
 
 from __future__ import annotations
 
 import dataclasses
-import os
-import warnings
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any
 
@@ -82,7 +80,7 @@ def list_takers(protocol: str | None = None, networks: Iterable[Any] = (), metho
 
 def list_training_takers(c: Any) -> Takers:
     """List the options of the algorithm and the network of a configuration."""
-    return list_takers(c.protocol, (c.model, getattr(c, "model_A", None)))
+    return list_takers(c.protocol, [c.model])
 
 
 def list_later_takers(c: Any) -> Takers:
@@ -133,16 +131,7 @@ def refuse_option(c: Any, name: str, takers: Takers, given: str = "--option") ->
     )
 
 
-# ---- what is said ------------------------------------------------------------------------------------------
-
-
-def check_given(config: Any, given: Mapping[str, Any]) -> None:
-    """Warn once for each flag of those ``given`` on the command line (by name, with their values) that does nothing
-    here. (Of several processes that train together the first one warns.)"""
-    for name, row in without_effect(config, given) if os.environ.get("RANK", "0") == "0" else ():
-        spelt = name_flag(f"no-{name}" if given[name] is False else name)
-        reason = spell_flags(row.needs).format(**vars(config))
-        warnings.warn(f"{spelt} has no effect here: {reason}", stacklevel=3)
+# ---- flags without effect ----------------------------------------------------------------------------------
 
 
 def without_effect(config: Any, given: Mapping[str, Any]) -> Iterator[tuple[str, When]]:

@@ -1,59 +1,346 @@
-"""The defaults that follow from the data once they are read, and thin calls of the presets (presets.py)."""
+"""The defaults of every command that trains. This file says what a command line trains.
+
+``choose_defaults`` settles one setting after another. A flag replaces the default of its own setting. Later defaults
+are functions of the settled values, and cannot tell a flag from a default. So a flag that repeats a default changes
+nothing.
+
+The values are measured in docs/measurements/networks-results.md.
+"""
 
 from __future__ import annotations
 
+import dataclasses
 import math
-from collections.abc import Mapping
-from typing import Any
+from collections.abc import Callable, Mapping
+from pathlib import Path
+from types import SimpleNamespace as Settings
+from typing import Any, NamedTuple, TypeVar
 
 from decentralized.utils.args import Config
-from decentralized.utils.config.preset_conditions import is_preference
-from decentralized.utils.config.presets import RECIPES
-from decentralized.utils.errors import name_flag
+from decentralized.utils.config import data_facts, network_kinds
+from decentralized.utils.config.augmentation import may_augment_photos
+from decentralized.utils.config.network_kinds import QUICK_NETWORKS, RESNETS, TABLE_NETWORKS
 from decentralized.utils.process.progress import say_once
+from decentralized.utils.registry import BUILT_IN, SERVERLESS, find_built_in, get_reader_name
 
-TABLE_EPOCHS, FEWEST_STEPS, MOST_STEPS = 100, 150, 2000  # measured in docs/measurements/networks-results.md
-WIDE_COLUMNS = 40  # a wide table has at least so many,
-WIDE_ROWS = 10  # and at most so many training rows for each
+C = TypeVar("C", bound=Config)
 
-
-def find_defaults(given: Mapping[str, Any]) -> tuple[dict[str, Any], dict[str, Any]]:
-    """Return the values of the final presets for the ``given`` flags, and those of the ordinary ones."""
-    now = Config.apply_presets(given)
-    is_suitable = {name: not (preset.is_final or preset.is_for_all) for name, preset in now.origins.items()}
-    return now.final, {name: value for name, value in now.values.items() if is_suitable[name]}
+SERIES = ("air", "timeseries")
+SGD = ("sgd", "nesterov")
+ADAM = ("adam", "adamw")
+LONG_EPOCHS = 20
+LOW_MOMENTUM = 0.6  # more drives the workers apart at the large rates of the quick networks and of a fine-tuning
 
 
-def choose_concentration(given: Mapping[str, Any], recorded: Mapping[str, Any]) -> dict[str, Any]:
-    """Return a given ``--alpha`` as the concentration of a recorded run with the partition ``preference``."""
-    flags = {**recorded, **given}
-    if is_preference(flags) and "alpha" in given:
-        return {"concentration": given["alpha"]}
-    return {}
+class ProvisionalName(str):
+    """Name a default network that the width of a table may still replace."""
+
+
+def choose_defaults(command: type[Config], flags: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the defaults that follow from these flags, in the order in which they are settled.
+
+    All other settings have the default of their flag. A command such as ``valuation`` declares some flags again with
+    defaults of its own, which then count as given."""
+    declared = {field.name: field.default for field in dataclasses.fields(command)}
+    own = {name: value for name, value in declared.items() if value != getattr(Config, name, value)}
+    s = Settings(**{**declared, **flags}, application=command.application)
+    defaults = {}
+
+    def settle(name: str, choose: Callable[[Settings], object]) -> None:
+        if name not in flags and name not in own:
+            defaults[name] = choose(s)
+            setattr(s, name, defaults[name])
+
+    # 1. The data.
+    settle("dataset_name", data_facts.recognize_data)
+    settle("owner_column", data_facts.find_owner_column)
+    s.data = get_reader_name(s.dataset_name)
+
+    # 2. The network. Its kind decides whether the files of a text are its owners.
+    settle("model", choose_network)
+    settle("partition", choose_partition)
+    settle("alpha", lambda s: Config.concentration if is_preference(s) else Config.alpha)
+    settle("concentration", lambda s: s.alpha if is_preference(s) else Config.concentration)
+
+    # 3. The way of fine-tuning.
+    settle("trainable", choose_trainable)
+    settle("pretrained", needs_published_weights)
+    settle("tokenizer", lambda s: s.model if is_hub_text(s) else Config.tokenizer)
+    settle("context", lambda s: (is_hub_text(s) and network_kinds.find_context(s.model)) or Config.context)
+    s.is_fine_tuning = network_kinds.is_fine_tuning(vars(s)) or network_kinds.is_hub_fine_tuning(vars(s))
+
+    # 4. The algorithm. --recipe skewed is measured in docs/measurements/algorithms-results.md.
+    settle("protocol", lambda s: "qg" if s.recipe and not prefers_adam(s) else "gossip")
+    settle("qg_momentum", lambda s: 0.7 if s.recipe and s.protocol == "qg" else Config.qg_momentum)
+    settle("mode", choose_graph)
+    settle("neighbors", lambda s: 8 if s.data in SERIES else Config.neighbors)
+
+    # 5. The optimizer.
+    settle("optimizer", choose_optimizer)
+    settle("momentum", lambda s: LOW_MOMENTUM if has_low_momentum(s) else Config.momentum)
+
+    # 6. The rest.
+    s.training = choose_training(s)
+    for name in Training._fields:
+        settle(name, lambda s, name=name: getattr(s.training, name))  # type: ignore[misc]
+    settle("gamma", choose_gamma)
+    settle("worker_weights", choose_worker_weights)
+    settle("photo_augment", choose_photo_augmentation)
+    settle("min_shard", lambda s: None if s.data == "table" else Config.min_shard)  # None: see fit_to_table
+    return defaults
+
+
+def find_default(command: type[Config], settings: Mapping[str, Any], name: str) -> Any:
+    """Return the value that one of these settings would have without its flag."""
+    others = {other: value for other, value in settings.items() if other != name}
+    return choose_defaults(command, others).get(name, getattr(command, name))
+
+
+def is_default(config: Config, name: str) -> bool:
+    """Return whether a setting has the value that follows from the others."""
+    return bool(getattr(config, name) == find_default(type(config), vars(config), name))
+
+
+# ---- 2. the network and the workers ----------------------------------------------------------------------------------
+
+
+def choose_network(s: Settings) -> str:
+    """Return the network for the kind of data."""
+    if s.data in SERIES:
+        return "lstm_ar"
+    if s.data == "text":
+        return "transformer"
+    if s.data == "table":
+        if Path(s.weights or "").is_file():
+            return network_kinds.find_table_network(s.weights) or "mlp"
+        return "mlp" if s.stages > 1 else ProvisionalName("mlp_table")  # which cannot be split
+    # cnn_quick has BatchNorm, which DP-SGD forbids, and which fails if an owner has only one class.
+    may_normalize = s.dp_noise is None and not s.owner_column and s.partition != "natural"
+    return "cnn_quick" if may_normalize and data_facts.has_photographs(s) else "cnn"
+
+
+def choose_partition(s: Settings) -> str | None:
+    """Return "natural" if the data have owners, and the workers are as many. None means a Dirichlet partition."""
+    is_language = s.data == "text" and network_kinds.models_language(s.model)
+    has_owners = s.data in SERIES or is_language or (s.owner_column and s.data in data_facts.OWN_DATA)
+    if not has_owners or s.dirichlet is not None or s.nonIID is not None:
+        return None
+    return "natural" if s.num_workers is None or s.num_workers == data_facts.count_owners(s) else None
+
+
+def is_preference(s: Settings) -> bool:
+    """Return whether the partition is ``preference``."""
+    return s.partition == "preference" or bool(s.nonIID and not s.dirichlet)
+
+
+# ---- 3. the way of fine-tuning ---------------------------------------------------------------------------------------
+
+
+def choose_trainable(s: Settings) -> str:
+    """Return which parameters are trained. Ridge regression is also a way of fine-tuning, and is never a default."""
+    if s.protocol == "ridge":
+        return "head"
+    if s.model.startswith("hf:"):
+        return "lora" if s.data == "text" else "head"
+    return "all"
+
+
+def needs_published_weights(s: Settings) -> bool:
+    """Return whether the published weights are the reason to name this network."""
+    is_frozen = network_kinds.is_published(s.model) and s.trainable != "all" and not s.weights
+    return bool(s.model.startswith("hf:") or is_frozen)
+
+
+def is_hub_text(s: Settings) -> bool:
+    """Return whether a network of the hub reads texts."""
+    return bool(s.data == "text" and s.model.startswith("hf:"))
+
+
+# ---- 4. the algorithm, and 5. the optimizer --------------------------------------------------------------------------
+
+
+def choose_graph(s: Settings) -> str:
+    """Return the graph. On ``base``, a few rounds give the exact average."""
+    if s.recipe or s.protocol == "ridge":
+        return "base"
+    return "exponential" if s.data in SERIES else "ring"
+
+
+def prefers_adam(s: Settings) -> bool:
+    """Return whether the network learns much better with AdamW. SqueezeNet stays near chance under SGD."""
+    is_new_squeezenet = s.model == "squeezenet" and s.trainable == "all" and not s.is_fine_tuning
+    return s.data == "text" or s.trainable == "lora" or s.model in (*TABLE_NETWORKS, "gpt_smooth") or is_new_squeezenet
+
+
+def choose_optimizer(s: Settings) -> str:
+    """Return the best optimizer for the network that the algorithm can run. A valuation differentiates only SGD."""
+    if is_quick_gossip(s):
+        return "nesterov"
+    is_unknown = s.protocol not in BUILT_IN and s.data != "text" and s.trainable != "lora"
+    needs_sgd = s.protocol in ("qg", "fedprox", "scaffold") or is_unknown or s.application
+    return "adamw" if prefers_adam(s) and not needs_sgd else "sgd"
+
+
+def is_quick_gossip(s: Settings) -> bool:
+    """Return whether a quick network trains as it was tuned. Other algorithms do not bear its large rate."""
+    return s.model in QUICK_NETWORKS and s.trainable == "all" and s.protocol in ("gossip", "local")
+
+
+def has_low_momentum(s: Settings) -> bool:
+    """Return whether the network's own rate is made for ``LOW_MOMENTUM``."""
+    return s.optimizer not in ADAM and (s.is_fine_tuning or (is_quick_gossip(s) and s.optimizer in SGD))
+
+
+# ---- 6. the rest -----------------------------------------------------------------------------------------------------
+
+
+class Training(NamedTuple):
+    """Hold the rest of a training. A batch is that of one worker, and a warm-up counts rounds."""
+
+    epochs: float | None = 40  # None: see fit_to_table
+    batch_size: int = 32
+    lr: float = 0.05
+    eps: float = 1e-8
+    wd: float = 5e-4
+    scheduler: str = "cosine"
+    warmup_step: int = 0
+
+
+def choose_training(s: Settings) -> Training:
+    """Return the training that suits the data, the network and the optimizer."""
+    if s.is_fine_tuning:
+        return plan_fine_tuning(s)
+    usual = plan_for_data(s)
+    if s.recipe and s.optimizer not in ADAM:
+        usual = usual._replace(batch_size=16, lr=0.2)
+    training = plan_for_network(s, usual)
+    if s.protocol == "ridge":
+        return training._replace(epochs=1)
+    if s.trainable == "lora":
+        return training._replace(lr=0.01, eps=0.01)  # with the usual eps, its scores are meaningless
+    return training
+
+
+def plan_for_data(s: Settings) -> Training:
+    """Return the training of a network that has none of its own."""
+    if s.data in SERIES:
+        return Training(epochs=6 if s.data == "air" else 10, batch_size=8, lr=0.2)
+    if s.data == "text":
+        return Training(epochs=10, batch_size=8, lr=0.01 if s.optimizer in SGD else 0.001)
+    if s.data == "table":
+        counts_epochs = s.restarts or s.milestones or s.dp_noise  # or each epoch costs privacy
+        return Training(epochs=40 if counts_epochs else None, lr=0.02)
+    return Training()
+
+
+def plan_for_network(s: Settings, usual: Training) -> Training:
+    """Return the ``usual`` training with the changes that the network needs."""
+    is_whole = s.trainable == "all"
+    match s.model:
+        case "resnet18" | "resnet34" | "resnet50" if is_whole:
+            return usual._replace(batch_size=16, warmup_step=10)
+        case "cnn_quick" | "squeezenet_bn":
+            return speed_up(s, usual._replace(epochs=10, batch_size=16), wd=4e-4)
+        case "resnet_quick":
+            return speed_up(s, usual._replace(epochs=10, scheduler="linear"), wd=1e-3)
+        case "squeezenet" if is_whole and s.optimizer in ADAM:
+            return usual._replace(batch_size=8, lr=0.002, warmup_step=40)
+        case "squeezenet" if is_whole:
+            return usual._replace(warmup_step=40)
+        case "mlp_table" | "mlp_wide" if s.optimizer in ADAM:  # plain Adam would add the decay to the gradient
+            return usual._replace(lr=0.03, eps=0.03, wd=0.03 if s.optimizer == "adamw" else usual.wd)
+        case "mlp_table" | "mlp_wide":
+            return usual._replace(lr=0.005)  # it may diverge at the usual rate
+        # With the following rates, scores predict retraining (docs/manual/influence.md).
+        case "cnn_smooth_stem":
+            return usual._replace(epochs=20, batch_size=8, lr=0.004, wd=0.02)
+        case "resnet9_smooth":
+            return usual._replace(lr=0.004, wd=0.1)
+        case "resnet9_pooled" | "resnet18_smooth":
+            return usual._replace(lr=0.1)
+        case "gpt_smooth":
+            return usual._replace(lr=0.02, eps=0.01)
+    return usual
+
+
+def speed_up(s: Settings, training: Training, wd: float) -> Training:
+    """Return the training of a quick network, with its large rate where that suits."""
+    return training._replace(lr=keep_step_size(s, 0.5), wd=wd) if has_low_momentum(s) else training
+
+
+def plan_fine_tuning(s: Settings) -> Training:
+    """Return the training of all layers from published weights."""
+    if s.model.startswith("hf:"):  # its transformers diverge at the usual rates
+        rate = 5e-6 if s.optimizer in ADAM else keep_step_size(s, 4e-5)
+    elif s.optimizer in ADAM:
+        rate = 1e-4
+    else:
+        rate = keep_step_size(s, 0.01 if network_kinds.has_large_weights(s.model) else 0.004)
+    return Training(epochs=3, batch_size=16, lr=rate, warmup_step=3)
+
+
+def keep_step_size(s: Settings, rate: float) -> float:
+    """Return a ``rate`` for ``LOW_MOMENTUM``, lowered so that more momentum makes steps of the same size."""
+    return round(rate * (1 - s.momentum) / (1 - LOW_MOMENTUM), 9) if LOW_MOMENTUM < s.momentum < 1 else rate
+
+
+def choose_gamma(s: Any) -> float | None:
+    """Return the factor of a decay. The exponential one leaves a hundredth of the rate at the end of the schedule."""
+    if s.scheduler != "exponential":
+        return Config.gamma
+    epochs = s.restarts[0] if s.restarts else s.epochs
+    return None if epochs is None else float(f"{0.01 ** (1 / max(epochs, 1)):.5g}")
+
+
+def choose_worker_weights(s: Settings) -> str:
+    """Return "samples" where that is known to help. Sites of time series gain nothing (docs/manual/algorithms.md)."""
+    is_new_resnet = s.model in RESNETS and s.trainable == "all"
+    is_tuned_for_it = s.model in (*QUICK_NETWORKS, *TABLE_NETWORKS) or network_kinds.is_fine_tuning(vars(s))
+    is_wanted = s.recipe or (s.data not in SERIES and (s.partition == "natural" or is_tuned_for_it or is_new_resnet))
+    needs_equal_steps = s.dp_noise is not None or s.aggregation != "mean"
+    is_known = s.optimizer in (*SGD, *ADAM) and find_built_in(s.protocol) in SERVERLESS
+    return "samples" if is_wanted and is_known and not needs_equal_steps else "equal"
+
+
+def choose_photo_augmentation(s: Settings) -> str | None:
+    """Return the augmentation of photographs. Crops slow learning down, and pay only in a long training.
+
+    None stands for "shift_flip" with resnet_quick, for "flip" with the other quick networks and in a fine-tuning, and
+    for "crop_flip" otherwise."""
+    if not may_augment_photos(vars(s)) or s.is_fine_tuning:
+        return None
+    if s.model in RESNETS and s.epochs < LONG_EPOCHS:
+        return "flip"
+    return "crop_flip" if s.model in ("cnn_quick", "squeezenet_bn") and s.epochs >= LONG_EPOCHS else None
+
+
+# ---- what a table decides once it is read ----------------------------------------------------------------------------
+
+
+def needs_table_size(config: Config) -> bool:
+    """Return whether some setting waits for the size of a table."""
+    return config.epochs is None or config.min_shard is None or isinstance(config.model, ProvisionalName)
+
+
+def fit_to_table(config: C, rows: int, columns: int) -> C:
+    """Return the configuration with the network and the length for so many training rows and columns."""
+    if isinstance(config.model, ProvisionalName):
+        is_wide = columns >= 40 and rows <= 10 * columns
+        config = dataclasses.replace(config, model="mlp_wide" if is_wide else "mlp_table")
+        if is_wide:
+            say_once(
+                f"{columns:,} columns are many for {rows:,} rows: the network is mlp_wide; --model mlp_table changes it"
+            )
+    if config.epochs is None:
+        config = dataclasses.replace(config, epochs=choose_table_epochs(rows, config.num_workers, config.batch_size))
+    if config.gamma is None:
+        config = dataclasses.replace(config, gamma=choose_gamma(config))
+    return config
 
 
 def choose_table_epochs(rows: int, workers: int, batch_size: int) -> int:
-    """Return the epochs for so many training rows: a hundred passes over them, within limits on the steps of a worker,
-    and one epoch at least."""
+    """Return a hundred epochs, or as many as give a worker 150 to 2,000 steps."""
     steps_per_pass = rows / (workers * batch_size)
-    steps = min(max(TABLE_EPOCHS * steps_per_pass, FEWEST_STEPS), MOST_STEPS)
+    steps = min(max(100 * steps_per_pass, 150), 2000)
     epochs = math.ceil(steps / math.ceil(steps_per_pass))
     return epochs if epochs < 20 else round(epochs, -1)  # a few more rows seldom change the name of a run
-
-
-def choose_network_by_width(rows: int, columns: int) -> str:
-    """Return the default network for so many training rows, and say so if the table is wide."""
-    if columns < WIDE_COLUMNS or rows > WIDE_ROWS * columns:
-        return "mlp_table"
-    say_once(f"{columns:,} columns are many for {rows:,} rows: the network is mlp_wide; --model mlp_table changes it")
-    return "mlp_wide"
-
-
-def describe_recipe(given: Mapping[str, Any]) -> str | None:
-    """Return a line with the flags that ``--recipe`` stands for, or None without one."""
-    name = given.get("recipe")
-    if name not in RECIPES:
-        return None
-    final = Config.apply_presets(given).final
-    flags = [f"{name_flag(flag)} {final[flag]}" for flag in RECIPES[name] if flag in final and flag not in given]
-    return f"--recipe {name} stands for {' '.join(flags)}"

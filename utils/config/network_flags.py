@@ -7,9 +7,6 @@ from typing import Any
 from decentralized.utils.config.fields import POSITIVE, When, flag, flag_group
 from decentralized.utils.errors import UsageError, name_flag
 
-TRAINS = When(
-    lambda c: getattr(c, "model_A", None) in (None, c.model), "--model_A {model_A} replaces it"
-)
 SIZED = When(
     lambda c: c.model in ("transformer", "gpt", "gpt_smooth", "mlp_deep") or ":" in c.model,
     "--model {model} has a fixed size",

@@ -3,9 +3,7 @@
 from __future__ import annotations
 
 import argparse
-import copy
 import dataclasses
-import os
 import re
 import shutil
 import sys
@@ -17,16 +15,17 @@ from pathlib import Path
 from typing import Any, TypeVar
 
 from decentralized.utils.args import Config
-from decentralized.utils.config.conditions import check_given, check_options, drop_unused_options
-from decentralized.utils.config.defaults import choose_concentration, describe_recipe
+from decentralized.utils.config.conditions import check_options, drop_unused_options
+from decentralized.utils.config.defaults import choose_defaults, find_default
 from decentralized.utils.config.fields import GROUPS, OPTION, declared, read_type_hints
 from decentralized.utils.config.from_record import read_recorded, recorded_fields, recorded_files
+from decentralized.utils.config.idle_flags import check_given, check_momentum
 from decentralized.utils.config.named_run import find_record, locate_named_run
 from decentralized.utils.config.second_network import divide_flags
 from decentralized.utils.config.suggestions import suggest_flag
 from decentralized.utils.errors import USER_NAMES, UsageError, name_flag, spell_flags
-from decentralized.utils.process.progress import say_once
 from decentralized.utils.registry import also_taken, spell_dataset
+from decentralized.utils.stored.origin_names import GIVEN
 from decentralized.utils.user_code import allow, format_options, is_own
 
 C = TypeVar("C", bound=Config)
@@ -35,17 +34,19 @@ Given = Mapping[str, Any] | Sequence[str] | None  # flags by name, or argv
 METAVARS = {int: "N", float: "X", str: "NAME"}  # what --help calls a value, where its flag does not say
 
 OPTIONS = {"option", "stage2_option"}  # flags that add to those of a record
+FOLLOWERS = {"alpha": "concentration", "scheduler": "gamma"}  # a flag that changes a record's first resets the second
+ALIASES = {"model_A": "model"}
 
 WIDEST = 100  # columns of --help
 
 EPILOG = (
     "Square brackets show the default of a flag. Turn a switch on with --flag or --flag True, and off with --no-flag "
     "or --flag False. --no-flag also removes a choice that --config FILE has set, as in --no-class_weights. You may "
-    "write dashes instead of underscores. A flag that has no effect gives a warning, and an unknown flag gives an "
-    "error."
+    "write dashes instead of underscores. A flag that the training would ignore gives an error, as does an "
+    "unknown flag."
 )
 
-SCRIPTS = ("Config", "PruningConfig", "PruningCommand")  # the configurations of the two scripts
+SCRIPTS = ("Config", "PruningConfig")  # the configurations of the two scripts
 OVERVIEW = {  # what their --help shows, as far as a script has these flags
     "the experiment": "pruning_algorithm train_ratio selection stage stage2_from dataset_name dataset_path download "
     "model num_workers mode alpha epochs flip_labels flip_kind score_formula seeds explain",
@@ -100,9 +101,7 @@ class _ShowOverview(argparse.Action):
         for title, names in OVERVIEW.items():
             group = overview.add_argument_group(title)
             for name in filter(fields.get, names.split()):
-                field = copy.copy(fields[name])
-                field.default = getattr(self.const, "image_defaults", {}).get(name, field.default)
-                add_flag(group, field, hints[name], is_short=True)
+                add_flag(group, fields[name], hints[name], is_short=True)
         overview.print_help()
         parser.exit()
 
@@ -135,6 +134,7 @@ class Parser(argparse.ArgumentParser):
         """Return the words of a command line with the names of flags as they are documented: ``--num-workers=8`` as
         ``--num_workers=8``. Values, and flags that do not exist, stay as they are."""
         known = {name.replace("-", "_"): name for name in self._option_string_actions}
+        known |= {f"__{alias}": f"--{name}" for alias, name in ALIASES.items() if f"__{name}" in known}
 
         def spell(word: str) -> str:
             if isinstance(word, Value) or not word.startswith("--"):
@@ -315,33 +315,37 @@ def find_source(config_class: type[Config], given: Mapping[str, Any]) -> str | N
     return source
 
 
-def read_source(config_class: type[Config], given: Mapping[str, Any]) -> tuple[dict[str, Any], dict[str, str] | None]:
-    """Return the settings of the record that the flags name, if any, and their origins if it has them."""
+def read_given_settings(config_class: type[Config], given: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the settings that flags have given to the run whose record these flags name."""
     source = find_source(config_class, given)
     if source is None:
-        return {}, None
+        return {}
     record = read_recorded(source)
-    return recorded_fields(source, record, config_class), record.get("origins")
+    settings = recorded_fields(source, record, config_class)
+    return {name: value for name, value in settings.items() if record.get("origins", {}).get(name) == GIVEN}
 
 
 def make_config(config_class: type[C], given: Mapping[str, Any], varied: bool = False) -> C:
     """Return the configuration of the ``given`` flags, with the defaults or the record that they imply. ``varied``:
     what comes out is changed before it is run, so whether a flag counts is not known yet. Raises :class:`UsageError` on
-    bad values and where flags contradict each other; warns of flags that do nothing."""
+    bad values, on flags that contradict each other, and on flags that the training ignores."""
     source = find_source(config_class, given)
+    recorded: dict[str, Any] = {}
     if source is None:
-        given = divide_flags(given, recorded={})
-        config = config_class(**config_class.choose_defaults(given), **given)
-        if (recipe := describe_recipe(given)) and os.environ.get("RANK", "0") == "0":
-            say_once(recipe)
+        given = divide_flags(given, recorded)
+        config = config_class(**choose_defaults(config_class, given), **given)
+        check_momentum(config, given)
     else:
         record = read_recorded(source)
         flag = next(name for name in ("config", "stage1_dir", "run_name") if given.get(name))
         recorded = recorded_fields(f"{name_flag(flag)} {source}", record, config_class)
         if flag == "run_name":
             recorded |= locate_named_run(config_class, given)
-        given = divide_flags(given, recorded, record.get("origins"))
-        recorded |= choose_concentration(given, recorded)
+        given = divide_flags(given, recorded)
+        for name, follower in FOLLOWERS.items():
+            if name in given and given[name] != recorded.get(name):
+                settings = {**config_class().to_json(), **recorded, **given}
+                recorded[follower] = find_default(config_class, settings, follower)
         if "config" not in given and record["config"].get("engine") == "auto" and recorded.get("batch_parts") == 1:
             recorded["engine"] = "auto"  # each stored stage keeps its own
         if given.get("device") in ("cpu", "auto") and record["execution"].get("device", "cpu") != "cpu":
@@ -361,5 +365,5 @@ def make_config(config_class: type[C], given: Mapping[str, Any], varied: bool = 
     if not varied:
         if given.keys() & OPTIONS:
             check_options(config, config.option, given.get("stage2_option", ()))
-        check_given(config, {name: value for name, value in given.items() if value is not None})
+        check_given(config, {name: value for name, value in given.items() if value is not None}, recorded)
     return config

@@ -5,7 +5,6 @@ from __future__ import annotations
 import contextlib
 import os
 import re
-from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import Any
 
@@ -19,14 +18,12 @@ from decentralized.utils.config.fields import (
     SHARE,
     Check,
     When,
-    check_value,
     flag,
     flag_group,
     where,
 )
-from decentralized.utils.config.from_record import recorded_fields
-from decentralized.utils.config.presets import IMAGE_DEFAULTS, OF_A_NETWORK
-from decentralized.utils.errors import UsageError, unknown_name
+from decentralized.utils.config.second_network import choose_second_settings, read_network_settings
+from decentralized.utils.errors import UsageError
 from decentralized.utils.registry import (
     AUTO,
     AUTO_SELECTION,
@@ -40,7 +37,7 @@ from decentralized.utils.registry import (
     get_selection_entry,
     list_selections,
 )
-from decentralized.utils.user_code import format_options, is_own, parse_options, short
+from decentralized.utils.user_code import format_options, is_own, short
 
 OF_SCORES = ("objective", "target", "dice_hops", "dice_rounds", "delete_checkpoints", "kfac_checkpoints", "if_backend")
 SCORING_FLAGS = {  # which also count where --stage 1 only computes scores
@@ -149,9 +146,6 @@ class StageFlags:
         2, help="1 only trains a run, and 2 also scores, prunes, retrains and compares. Stage 1 writes the scores of "
         "--pruning_algorithm or --methods if you name any. Stage 2 reuses a finished stage 1", check=STAGE,
     )
-    model_A: str | None = flag(
-        None, help="network of stage 1, the run whose samples are scored (default: --model)", choices=NETWORKS,
-    )
     stage1_dir: str | None = flag(
         None, help="score this finished run (results/NAME), using its settings. The results are written to the same "
         "run folder", metavar="FOLDER",
@@ -167,8 +161,9 @@ class SelectionFlags:
         "DICE, 'delete' is TracIn, 'if' is the influence function of the last layer, and 'kfac' goes through all "
         "layers. 'el2n' and "
         "'forgetting' measure how hard a sample is. 'random_scores' gives random numbers to the selection. 'random' "
-        "keeps random samples, and 'noprune' retrains on all samples (default: cascade; nothing is pruned if you only "
-        "ask for --wrong_labels, --audit, --smoothness, --sweep, --edges or --explain)", choices=PRUNINGS,
+        "keeps random samples, and 'noprune' retrains on all samples (default: if, or cascade for ridge; nothing is "
+        "pruned if you only ask for --wrong_labels, --audit, --smoothness, --sweep, --edges or --explain)",
+        choices=PRUNINGS,
     )
     train_ratio: Share = flag(
         0.95, help="share of the training samples to keep, or 'auto' to remove just the harmful samples and the wrong "
@@ -330,8 +325,8 @@ class LaterOptionFlags:
         "same name", metavar=OPTION,
     )
     model_B_settings: tuple[str, ...] = flag(
-        (), help="settings that only --model_B trains with, as in lr=0.01 (default: the flags that you give, and "
-        "otherwise that network's own defaults)", metavar=OPTION,
+        (), help="settings that only --model_B trains with, as in lr=0.01 (default: the settings that you have "
+        "changed for stage 1, and otherwise that network's own defaults)", metavar=OPTION,
         when=When(lambda c: c.has_other_network, "it needs another network as --model_B"),
     )
 
@@ -443,7 +438,7 @@ class PruningConfig(
     def prunes_by(self) -> str | None:
         """The method that prunes for stage 2; None where only an audit, a sweep or the like was asked for."""
         others = self.audit or self.smoothness or self.sweep or self.edges or self.explain or self.wrong_labels
-        return self.pruning_algorithm or (None if others else "cascade")
+        return self.pruning_algorithm or (None if others else choose_pruning_method(self.protocol))
 
     @property
     def explains_by(self) -> str | None:
@@ -474,18 +469,12 @@ class PruningConfig(
     @property
     def has_other_network(self) -> bool:
         """Return whether stage 2 trains another network than stage 1."""
-        return self.model_B not in (None, self.model_A or self.model)
+        return self.model_B not in (None, self.model)
 
     @property
     def changes_for_model_b(self) -> dict[str, Any]:
         """Return the settings that another network in stage 2 does not take from stage 1."""
-        if not self.model_B_settings or self.model_B in (None, self.model):
-            return {}
-        changes = read_network_settings(self.model_B_settings) | {"weights": None, "config": None}
-        changes.setdefault("photo_augment", None)
-        if changes.get("epochs", self.epochs) != self.epochs:
-            changes["restarts"] = ()
-        return changes
+        return choose_second_settings(self) if self.has_other_network else {}
 
     @property
     def only_explains(self) -> bool:
@@ -581,11 +570,9 @@ class PruningConfig(
             )
 
 
-class PruningCommand(PruningConfig):
-    """The flags as the command line of ``main_pruned.py`` takes them: with a default network for images whose scores
-    predict retraining. (Programs that make or parse a :class:`PruningConfig` keep the defaults of ``main.py``.)"""
-
-    image_defaults = IMAGE_DEFAULTS  # by which the presets and --help know this command
+def choose_pruning_method(protocol: str) -> str:
+    """Return the default scoring method of a pruning. Ridge makes no steps, and its derivative is exact."""
+    return "cascade" if protocol == "ridge" else "if"
 
 
 def check_judge_name(name: str | None) -> None:
@@ -598,17 +585,6 @@ def shorten_judge_name(name: str, has_added_checks: bool = False) -> str:
     """Return what folders and legends usually call a judge."""
     short_name = re.sub(r"[^\w.-]", "-", re.split(r"[:/\\]", name.rstrip("/\\"))[-1])
     return f"{short_name}+val" if has_added_checks else short_name
-
-
-def read_network_settings(words: Iterable[str]) -> dict[str, Any]:
-    """Return the values of ``--model_B_settings`` by name. Raise :class:`UsageError` for a bad name or value."""
-    settings = parse_options(words, "--model_B_settings")
-    for name, value in settings.items():
-        if name not in OF_A_NETWORK:
-            raise unknown_name("setting in --model_B_settings", name, OF_A_NETWORK)
-        recorded_fields("--model_B_settings", {"config": {name: value}, "execution": {}}, Config)  # checks the type
-        check_value(Config.__dataclass_fields__[name], value)
-    return settings
 
 
 def check_target(target: str, num_workers: int | None) -> None:

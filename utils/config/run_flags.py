@@ -13,7 +13,7 @@ OWN_PLACE = When(lambda c: getattr(c, "stage1_dir", None) is None, "results are 
 GPU = When(lambda c: c.device != "cpu", "it applies to GPUs")
 FLOAT32 = When(lambda c: c.dtype == "float32", "it cannot change --dtype {dtype}")
 CONVOLUTIONS = When(
-    lambda c: not (getattr(c, "model_A", None) or c.model).startswith(("mlp", "lstm", "gru")),
+    lambda c: not c.model.startswith(("mlp", "lstm", "gru")),
     "the network has no convolutions",
 )
 THREADED = (

@@ -1,92 +1,83 @@
-"""Give ``--model_B`` its own defaults. Only the command line knows which flags the user gave, so the result is kept in
-``--model_B_settings``, which records and other processes get too."""
+"""Give ``--model_B`` its own defaults.
+
+It takes those settings of stage 1 that are not the defaults of that network, and then ``--model_B_settings``.
+"""
 
 from __future__ import annotations
 
 import inspect
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from typing import Any
 
 from decentralized.utils.args import Config
-from decentralized.utils.config.guessed_origins import guess_chosen_settings
-from decentralized.utils.config.network_defaults import is_published
-from decentralized.utils.config.presets import OF_A_NETWORK
-from decentralized.utils.config.pruning_flags import read_network_settings
-from decentralized.utils.registry import NETWORKS, is_of_user, load
-from decentralized.utils.stored.origin_names import COMPUTED, GIVEN
-from decentralized.utils.user_code import format_options
+from decentralized.utils.config.defaults import choose_defaults, is_default
+from decentralized.utils.config.fields import check_value
+from decentralized.utils.config.from_record import recorded_fields
+from decentralized.utils.config.network_kinds import is_published
+from decentralized.utils.errors import unknown_name
+from decentralized.utils.registry import NETWORKS, get_reader_name, is_of_user, load
+from decentralized.utils.user_code import format_options, parse_options
 
-CONTEXT = (  # what the defaults of a network also depend on
-    "dataset_name", "protocol", "recipe", "partition", "num_workers", "aggregation", "dp_noise",
+OF_A_NETWORK = (
+    "optimizer", "lr", "momentum", "eps", "wd", "batch_size", "epochs", "warmup_step", "worker_weights", "pretrained",
+    "trainable", "image_size", "photo_augment", "scheduler",
 )  # fmt: skip
+OF_WEIGHTS = ("pretrained", "trainable")  # without published weights, --trainable would freeze random ones
 
 
-def divide_flags(
-    given: Mapping[str, Any], recorded: Mapping[str, Any], origins: Mapping[str, str] | None = None
-) -> Mapping[str, Any]:
-    """Return the flags for stage 1, with the settings of ``--model_B``. ``recorded``: the settings of the run that
-    ``--stage1_dir`` or ``--config`` names. ``origins``: theirs, if that run has recorded them."""
-    second_flags = list_second_flags(given, recorded, origins)
-    if second_flags is None:
-        return given
-    defaults = Config.choose_defaults(second_flags)
-    if "tokenizer" in defaults:  # both stages read the same tokens, so such a network goes with stage 1's settings
-        return given
-    if second_flags.get("stage2_epochs"):  # which is the length of this training
-        of_length = Config.choose_defaults(second_flags | {"epochs": second_flags["stage2_epochs"]})
-        defaults["photo_augment"] = of_length.get("photo_augment")
-    settings = {name: (defaults | second_flags).get(name, getattr(Config, name)) for name in OF_A_NETWORK}
-    settings = {name: value for name, value in settings.items() if value is not None}  # the data decide the others
+def choose_second_settings(config: Any) -> dict[str, Any]:
+    """Return the settings that ``--model_B`` does not take from stage 1."""
+    first = config.plain()
+    asked = read_network_settings(config.model_B_settings)
+    if config.model_B.startswith("hf:") and get_reader_name(config.dataset_name) == "text":
+        return asked  # both stages read the same tokens, so such a network goes with the settings of stage 1
 
-    first, second = name_first_network(given, recorded), second_flags["model"]
-    first_flags = dict(given)
-    if recorded and "config" not in given:  # stage 1 is finished, so these flags can only mean stage 2
-        first_flags = {name: value for name, value in given.items() if name not in OF_A_NETWORK}
-    if second_flags.get("pretrained") and has_published_weights(second) and not has_published_weights(first):
-        first_flags = drop_pretraining(first_flags)
-    has_same_schedule = settings["scheduler"] == {**recorded, **first_flags}.get("scheduler", Config.scheduler)
-    if has_same_schedule and "resnet_quick" not in (first, second):  # no other network has a default schedule
-        del settings["scheduler"]  # it then follows stage 1
-    return first_flags | {"model_B_settings": format_options(settings)}
+    following = [name for name in (*OF_A_NETWORK, "gamma") if is_default(first, name)]
+    if first.pretrained and has_published_weights(first.model) and not has_published_weights(config.model_B):
+        following += OF_WEIGHTS
+    flags = {name: value for name, value in vars(first).items() if name not in following}
+    flags |= {"model": config.model_B, "weights": None, **asked}
+    settings = choose_defaults(Config, flags) | asked
+    if config.stage2_epochs and "photo_augment" not in flags:  # which follows the length of this training
+        settings["photo_augment"] = choose_defaults(Config, flags | {"epochs": config.stage2_epochs})["photo_augment"]
+    if settings.get("epochs", first.epochs) is None:  # the rows of a table have decided
+        settings["epochs"] = first.epochs
+        settings.pop("gamma", None)
+    if settings.get("epochs", first.epochs) != first.epochs:
+        settings["restarts"] = ()
+    return settings | {"weights": None, "config": None}
 
 
-def list_second_flags(
-    given: Mapping[str, Any], recorded: Mapping[str, Any], origins: Mapping[str, str] | None
-) -> dict[str, Any] | None:
-    """Return the flags with which ``--model_B`` goes through the presets; None if it has the settings of stage 1."""
-    flags = {**recorded, **given}
-    first = name_first_network(given, recorded)
-    second = flags.get("model_B") if "config" in given else given.get("model_B")
+def divide_flags(flags: Mapping[str, Any], recorded: Mapping[str, Any]) -> Mapping[str, Any]:
+    """Move the flags that can only mean ``--model_B`` into ``--model_B_settings``. ``recorded``: the settings of the
+    run that the flags name."""
+    first, second = flags.get("model", recorded.get("model")), flags.get("model_B")
     if second in (None, first):
-        return None
-
-    chosen = {name: recorded[name] for name in CONTEXT if name in recorded}
-    if origins is None:
-        chosen |= guess_chosen_settings(recorded, context=chosen)
-    else:
-        chosen |= {name: recorded[name] for name in OF_A_NETWORK if origins.get(name) in (GIVEN, COMPUTED)}
-    if "config" in given:
-        stored = read_network_settings(recorded.get("model_B_settings", ()))
-        if second != recorded.get("model_B"):
-            stored = {"pretrained": True} if stored.get("pretrained") else {}
-        elif not stored and "model_B" not in given:  # a program has made the record, with one set of settings
-            return None
-        chosen |= stored
-    second_flags = chosen | dict(given) | {"model": second, "model_A": None, "weights": None}
-    if second_flags.get("pretrained") and has_published_weights(first) and not has_published_weights(second):
-        second_flags = drop_pretraining(second_flags)
-    return second_flags | read_network_settings(given.get("model_B_settings", ()))
+        return flags
+    moved: list[str] = []
+    if flags.get("stage1_dir"):
+        moved += OF_A_NETWORK
+    elif recorded and "config" not in flags:  # a repeated command has the flags of stage 1 too
+        moved += [name for name in OF_A_NETWORK if flags.get(name) != recorded.get(name)]
+    if flags.get("pretrained") and has_published_weights(second) and not has_published_weights(first):
+        moved += OF_WEIGHTS
+    settings = {name: flags[name] for name in moved if flags.get(name) is not None}
+    if not settings:
+        return flags
+    settings |= read_network_settings(flags.get("model_B_settings", ()))
+    kept = {name: value for name, value in flags.items() if name not in moved}
+    return kept | {"model_B_settings": format_options(settings)}
 
 
-def name_first_network(given: Mapping[str, Any], recorded: Mapping[str, Any]) -> str | None:
-    """Return the network of stage 1, if a flag or a record names it."""
-    flags = {**recorded, **given}
-    return flags.get("model_A") or flags.get("model")
-
-
-def drop_pretraining(flags: Mapping[str, Any]) -> dict[str, Any]:
-    """Return the flags of a network that starts from random weights. ``--trainable`` would freeze these."""
-    return {name: value for name, value in flags.items() if name not in ("pretrained", "trainable")}
+def read_network_settings(words: Iterable[str]) -> dict[str, Any]:
+    """Return the values of ``--model_B_settings`` by name. Raise :class:`UsageError` for a bad name or value."""
+    settings = parse_options(words, "--model_B_settings")
+    for name, value in settings.items():
+        if name not in OF_A_NETWORK:
+            raise unknown_name("setting in --model_B_settings", name, OF_A_NETWORK)
+        recorded_fields("--model_B_settings", {"config": {name: value}, "execution": {}}, Config)  # checks the type
+        check_value(Config.__dataclass_fields__[name], value)
+    return settings
 
 
 def has_published_weights(model: str | None) -> bool:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import math
-import re
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
@@ -526,38 +525,18 @@ def describe_savings(saved: Mapping[str, Sequence[int]]) -> str:
     return f"{removed}, but saved no time: stage 2 makes {steps}" if kept < samples else ""
 
 
-def describe_comparison(
-    record: Mapping[str, Any], has_advice: bool = True, smaller: Mapping[str, Any] | None = None
-) -> str:
+def describe_comparison(record: Mapping[str, Any], has_advice: bool = True) -> str:
     """Return a table of the trainings of a comparison, of one run or over seeds, and its verdict. ``has_advice``: also
-    suggest what to try next. ``smaller``: the comparison of a further share."""
+    suggest what to try next."""
     metric = Metric.of(record if "metric" in record else record["stage1"])
     rows = [["training", "samples", f"test {metric.words}", "test loss"], *_tabulate_stages(record, metric)]
-    verdict = record["verdict"]
-    if smaller:
-        rows += [row for row in _tabulate_stages(smaller, metric) if row not in rows]
-        verdict = _join_verdicts(record, smaller, metric)
-    lines = [align_columns(rows), verdict]
+    lines = [align_columns(rows), record["verdict"]]
     if (saved := record.get("saved")) and saved["rounds"][1] < saved["rounds"][0] and not has_fallen_back(record):
         lines.append(describe_savings(saved))
     lines.append(describe_growing_cost(record, record["ratio"]))
     if has_advice:
         lines += suggest_pruning(record, record["ratio"])
     return "\n".join(filter(None, lines))
-
-
-def _join_verdicts(record: Mapping[str, Any], smaller: Mapping[str, Any], metric: Metric) -> str:
-    """Return the verdicts on two shares in few words."""
-    if record.get("no_harm"):
-        record, smaller = ({**share, "no_harm": ["no sample proved harmful"]} for share in (record, smaller))
-    first, second = (
-        (describe_verdict(share, metric, f"keeping {_name_share(share)}") or "").splitlines()
-        for share in (record, smaller)
-    )
-    if first and second:
-        second[0] = re.sub("; 95 % intervals .*", ":", second[0])  # the first heading has said it
-    shared = set(_list_caveats(smaller))  # said once, at the end
-    return "\n".join([*(line for line in first if line.strip() not in shared), *second])
 
 
 def _tabulate_stages(record: Mapping[str, Any], metric: Metric) -> list[list[str]]:

@@ -54,10 +54,12 @@ def is_older(record: Mapping[str, Any]) -> bool:
 
 def upgrade_settings(stored: Mapping[str, Any], run_format: int) -> Json:
     """Return the settings under which this version would make the same run."""
-    settings = {name: value for name, value in stored.items() if name not in ("rules", "tensorboard")}
+    settings = {name: value for name, value in stored.items() if name not in ("rules", "tensorboard", "model_A")}
+    if stored.get("model_A") and not stored.get("keep_samples"):  # a stage 2 has its own network under "model"
+        settings["model"] = stored["model_A"]
     if stored.get("tensorboard"):
         settings["log"] = list(dict.fromkeys([*stored.get("log", ()), "tensorboard"]))
-    for name in ("model", "model_A", "model_B"):
+    for name in ("model", "model_B"):
         if settings.get(name):
             settings[name] = upgrade_network_name(settings[name], run_format)
     return settings

@@ -8,7 +8,7 @@ from collections.abc import Sequence
 
 from decentralized.utils.args import Config
 from decentralized.utils.config.conditions import without_effect
-from decentralized.utils.config.guessed_origins import guess_is_default
+from decentralized.utils.config.defaults import find_default
 from decentralized.utils.errors import UsageError
 from decentralized.utils.stored.origin_names import COMPUTED, GIVEN
 from decentralized.visualization.drawing.measures import setting_text
@@ -22,6 +22,7 @@ OF_MACHINE = {
 }  # fmt: skip
 OF_DATA = ("dataset_name", "dataset_path")  # the column 'data' stands for both
 LEADING = ("dataset_name", "model", "protocol")  # defaults of other settings follow from these
+CAUSES = (*LEADING, "partition", "alpha", "pretrained", "trainable", "optimizer", "epochs")  # none of them is a file
 UNREADABLE = (UsageError, AttributeError, TypeError, ValueError)  # of settings that another version or a hand wrote
 OF_PRUNING = ("pruning", "kept")  # 'pruning' stands for the method and its selection
 OF_STAGE1 = ("patience", "max_rounds")  # a stage 2 gets these from the length of its stage 1
@@ -123,6 +124,7 @@ def _is_default(row: Row, name: str) -> bool:
     if row.origins is not None:
         return row.origins.get(name) not in (GIVEN, COMPUTED)
     try:
-        return guess_is_default(row.config, name)
+        causes = {cause: row.config.get(cause, DEFAULTS[cause]) for cause in CAUSES}
+        return bool(row.config[name] == find_default(Config, causes, name))
     except UNREADABLE:
         return False

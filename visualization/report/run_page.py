@@ -119,7 +119,7 @@ def shows_graph(run: Records, picture: Picture) -> bool:
 
 def commands(run: Records) -> Commands:
     """What repeats the run, proves its scores, and writes the page again."""
-    of_pruning = ("pruning_algorithm", "model_A", "model_B")
+    of_pruning = ("pruning_algorithm", "model_B")
     names = [name for name, value in run.config.items() if is_own(value) and name not in of_pruning]
     own = {name: f" --{name} {quote_word(run.config[name])}" for name in names}
     config = quote_word(run.stage_folder.config_path) + "".join(own.values())  # own code runs only where it is named

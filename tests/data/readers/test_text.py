@@ -363,7 +363,7 @@ def test_weights_that_tied_layers_drop_are_named():
 
 
 def test_a_scored_language_model_has_its_defaults():
-    found = PruningConfig.choose_defaults({"dataset_name": "text", "model_A": "gpt_smooth"})
+    found = vars(parse(PruningConfig, "--dataset_name text --model_A gpt_smooth".split(), ""))
     assert (found["partition"], found["lr"], found["eps"]) == ("natural", 0.02, 0.01)
 
 

@@ -12,7 +12,7 @@ from decentralized.training.scoring.reliability import doubt_pruning_scores, dou
 from decentralized.training.scoring.retrain import draw_groups
 from decentralized.training.scoring.stage1 import open_stage1
 from decentralized.utils.config.parser import parse
-from decentralized.utils.config.pruning_flags import PruningCommand, PruningConfig
+from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.process import progress
 from decentralized.utils.statistics import spearman
 from decentralized.utils.stored.run_files import write_json
@@ -57,7 +57,7 @@ def has_centred_scores(run):
     ],
 )
 def test_the_length_of_the_training_decides(monkeypatch, flags, samples, formula):
-    config = parse(PruningCommand, [*flags.split(), *DICE, "--num_workers", "8"], "")
+    config = parse(PruningConfig, [*flags.split(), *DICE, "--num_workers", "8"], "")
     monkeypatch.setattr(formulas, "resolve_workers", lambda config: config)
     monkeypatch.setattr(formulas, "load_data", lambda config: None)
     monkeypatch.setattr(formulas, "split_ids", lambda config, data: (torch.arange(samples), None))

@@ -1,4 +1,4 @@
-"""The defaults of main_pruned.py for images, and runs that were trained without them."""
+"""main_pruned.py scores a named run with that run's own settings."""
 
 from __future__ import annotations
 
@@ -9,36 +9,20 @@ import pytest
 from decentralized.training.storage.run_folder import find_run_folder
 from decentralized.utils.args import Config
 from decentralized.utils.config.parser import parse
-from decentralized.utils.config.pruning_flags import IMAGE_DEFAULTS, PruningCommand, PruningConfig
+from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.stored.formats import FORMAT
 from decentralized.utils.stored.run_files import write_json
 from tests.command import arguments, load, train
 
-RECIPE = {"model": "cnn_smooth_stem", "batch_size": 8, "lr": 0.004, "wd": 0.02, "epochs": 20}
 PLAIN = {"model": "cnn", "batch_size": 32, "lr": 0.05, "wd": 5e-4, "epochs": 40}
 
 
 def taken(config) -> dict:
-    return {name: getattr(config, name) for name in IMAGE_DEFAULTS}
+    return {name: getattr(config, name) for name in PLAIN}
 
 
-def parsed(words: str) -> PruningCommand:
-    return parse(PruningCommand, words.split(), "", varied=True)
-
-
-@pytest.mark.parametrize("words", ["", "--seed 3 --alpha 0.1 --audit", "--dataset_name cifar10", "--scheduler cosine"])
-def test_images_have_defaults_whose_scores_predict_retraining(words):
-    assert taken(parsed(words)) == RECIPE
-    assert taken(parse(PruningConfig, words.split(), "", varied=True)) == PLAIN == taken(PruningConfig())
-
-
-@pytest.mark.parametrize(
-    "words",
-    ["--model cnn", "--batch_size 32", "--lr 0.05", "--wd 5e-4", "--epochs 40", "--optimizer sgd", "--momentum 0.9",
-     "--model_A cnn", "--model_B cnn", "--restarts 30", "--dataset_name audiofolder"],
-)  # fmt: skip
-def test_they_are_taken_as_a_whole_or_not_at_all(words):
-    assert taken(parsed(words)) == PLAIN
+def parsed(words: str) -> PruningConfig:
+    return parse(PruningConfig, words.split(), "", varied=True)
 
 
 def test_a_run_of_that_name_is_scored_with_its_own_settings(tmp_path):
@@ -48,7 +32,7 @@ def test_a_run_of_that_name_is_scored_with_its_own_settings(tmp_path):
     path.parent.mkdir(parents=True)
     write_json(path, {"config": Config(**own).to_json(), "execution": {}, "identity": {}, "format": FORMAT})
     assert taken(parsed(words)) == own
-    assert taken(parsed(f"{words} --stage 1 --overwrite")) == RECIPE  # it is replaced
+    assert taken(parsed(f"{words} --stage 1 --overwrite")) == PLAIN  # it is replaced
     assert taken(parsed(f"{words} --lr 0.1")) == own | {"lr": 0.1}  # it is refused later
 
 

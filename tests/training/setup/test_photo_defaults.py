@@ -1,4 +1,4 @@
-"""The ResNets' recipe for gossip, and an augmentation that follows the length of a training and then stays."""
+"""The ResNets' training, and an augmentation that follows the length of a training and then stays."""
 
 import dataclasses
 
@@ -8,15 +8,12 @@ from PIL import Image
 
 import decentralized as dl
 from decentralized import main, main_pruned
-from decentralized.homogeneous.args import WalkConfig
 from decentralized.utils.args import Config
-from decentralized.utils.config import presets
+from decentralized.utils.config import defaults
 from decentralized.utils.config.augmentation import resolve_augmentation
-from decentralized.utils.config.parser import parse, read_flags
-from decentralized.utils.config.presets import RESNET_UNDER_GOSSIP
-from decentralized.utils.config.pruning_flags import PruningCommand
+from decentralized.utils.config.parser import parse
+from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.valuation.args import ValuationConfig
 from tests.command import load, same_tensors
 from tests.small_networks import shrink_networks
 
@@ -44,13 +41,12 @@ def test_resnets_get_the_recipe_and_keep_their_optimizer_and_epochs(model):
         assert getattr(config, name) == getattr(Config, name)
 
 
-@pytest.mark.parametrize("flags", [
-    "--lr 0.05", "--momentum 0.9", "--optimizer sgd", "--optimizer adam", "--protocol d2", "--protocol fedavg",
-    "--num_workers 1", "--dp_noise 1", "--aggregation median", "--model densenet121",
-    "--weights earlier.pt", "--protocol local",
+@pytest.mark.parametrize("flags, expected", [
+    ("--lr 0.1", RECIPE), ("--optimizer adam", RECIPE), ("--protocol d2", RECIPE), ("--model densenet121", GENERAL),
+    ("--protocol fedavg", (16, "equal", "flip")), ("--aggregation median", (16, "equal", "flip")),
 ])  # fmt: skip
-def test_other_trainings_keep_the_general_defaults(flags):
-    assert describe(configure(f"--model resnet18 --epochs 4 {flags}")) == GENERAL
+def test_the_recipe_follows_the_network_and_not_the_optimizer(flags, expected):
+    assert describe(configure(f"--model resnet18 --epochs 4 {flags}")) == expected
 
 
 @pytest.mark.parametrize("flags, augmentation", [
@@ -58,17 +54,6 @@ def test_other_trainings_keep_the_general_defaults(flags):
 ])  # fmt: skip
 def test_the_quick_resnet_shifts_photographs_at_any_length(flags, augmentation):
     assert describe(configure(f"--model resnet_quick {flags}"))[2] == augmentation
-
-
-@pytest.mark.parametrize("kind", [WalkConfig, ValuationConfig])
-def test_applications_without_gossip_keep_theirs(kind):
-    assert describe(configure("--model resnet18", kind)) == GENERAL
-
-
-@pytest.mark.parametrize("flags", ["--pretrained", "--pretrained --epochs 50", "--trainable head", "--trainable lora"])
-def test_fine_tuning_stays(flags):
-    given = read_flags(Config, f"--model resnet18 {flags}".split(), "")
-    assert RESNET_UNDER_GOSSIP not in Config.apply_presets(given).applied
 
 
 @pytest.mark.parametrize("flags, expected", [
@@ -94,14 +79,14 @@ def test_augmentation_follows_the_length(flags, expected):
     ("--model resnet18 --epochs 4 --model_B cnn_quick --stage2_epochs 30", (16, "samples", "crop_flip")),
 ])  # fmt: skip
 def test_another_network_in_stage_2_chooses_for_itself(flags, expected):
-    config = configure(flags, PruningCommand)
+    config = configure(flags, PruningConfig)
     assert describe(dataclasses.replace(config, model=config.model_B, **config.changes_for_model_b)) == expected
 
 
 @pytest.fixture
 def photos(tmp_path, monkeypatch):
     """Return the flags of a small run on photographs, in which three epochs are long."""
-    monkeypatch.setattr(presets, "FEWEST_EPOCHS_WITH_CROPS", 3)
+    monkeypatch.setattr(defaults, "LONG_EPOCHS", 3)
     monkeypatch.chdir(tmp_path)
     shrink_networks(monkeypatch)
     rng = np.random.default_rng(0)
@@ -159,7 +144,7 @@ def test_a_short_stage_2_keeps_the_crops_of_a_long_stage_1(photos, tmp_path):
 @pytest.mark.filterwarnings("ignore::UserWarning")
 def test_the_batch_that_came_with_a_rate_is_no_choice_for_another_network(photos):
     assert main.main([*photos, "--model", "resnet18", "--epochs", "1", "--lr", "0.01"]) == 0
-    changes = parse(PruningCommand, "--stage1_dir results/run --model_B cnn_quick".split(), "").changes_for_model_b
+    changes = parse(PruningConfig, "--stage1_dir results/run --model_B cnn_quick".split(), "").changes_for_model_b
     assert (changes["lr"], changes["batch_size"], changes["worker_weights"]) == (0.01, 16, "samples")
 
 

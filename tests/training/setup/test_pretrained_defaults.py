@@ -10,9 +10,8 @@ from decentralized.training.setup.adaptation import plan_adaptation
 from decentralized.training.setup.build import build, sizes_of
 from decentralized.training.setup.start_weights import measure_feature_length, start_new_head
 from decentralized.utils.args import Config
-from decentralized.utils.config.network_defaults import HUB_FEATURE_LENGTH
+from decentralized.utils.config.network_kinds import HUB_FEATURE_LENGTH
 from decentralized.utils.config.parser import make_config
-from decentralized.utils.config.presets import HUB_SGD
 from tests.command import train
 from tests.networks.test_published_networks import SIZES, import_beside_torchvision, publish
 
@@ -28,7 +27,7 @@ def test_a_frozen_network_of_torchvision_enlarges_small_images(flags, pixels, si
 def test_an_image_network_of_the_hub_is_fine_tuned_gently(flags, is_gentle, tmp_path):
     publish(tmp_path, "dinov2")
     job = build(make_config(Config, {"model": f"hf:{tmp_path}", "trainable": "all", **flags}))
-    assert job.config.lr == (HUB_SGD["lr"] if is_gentle else Config.lr)
+    assert job.config.lr == (4e-5 if is_gentle else Config.lr)
     assert bool(head(job.model).weight.any()) != is_gentle
 
 
@@ -42,8 +41,8 @@ def test_a_frozen_transformer_of_timm_follows_the_image_size():
 @pytest.mark.parametrize("family, folder, is_gentle", [("resnet", "best", False), ("dinov2", "after_resnet", True)])
 def test_the_configuration_decides_on_the_rate_and_not_the_folder(family, folder, is_gentle, tmp_path):
     publish(tmp_path / folder, family)
-    defaults = Config.choose_defaults({"model": f"hf:{tmp_path / folder}", "trainable": "all"})
-    assert defaults.get("lr", Config.lr) == (HUB_SGD["lr"] if is_gentle else Config.lr)
+    config = make_config(Config, {"model": f"hf:{tmp_path / folder}", "trainable": "all"})
+    assert config.lr == (4e-5 if is_gentle else Config.lr)
 
 
 def publish_family(folder, kind, **options):

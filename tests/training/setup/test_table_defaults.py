@@ -14,9 +14,9 @@ from decentralized.training.core.data_split import resolve_workers
 from decentralized.training.setup.build import build
 from decentralized.training.storage.run_folder import name_run
 from decentralized.utils.args import Config
-from decentralized.utils.config.defaults import choose_table_epochs
+from decentralized.utils.config.defaults import choose_defaults, choose_table_epochs
 from decentralized.utils.config.parser import parse
-from decentralized.utils.config.pruning_flags import PruningCommand
+from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.stored.run_files import read_json
 from tests import ROOT
 
@@ -38,9 +38,9 @@ def train(table, folder, **flags):
 @pytest.mark.parametrize(("words", "expected"), [
     ("", ("mlp_table", "adamw", 0.03, 0.03, None)),
     ("--lr 0.01 --epochs 40", ("mlp_table", "adamw", 0.01, 0.03, 40)),
-    ("--optimizer adam --lr 0.001", ("mlp_table", "adam", 0.001, 1e-8, None)),
-    ("--protocol scaffold", ("mlp", "sgd", 0.02, 1e-8, None)),
-    ("--optimizer sgd --lr 0.1", ("mlp", "sgd", 0.1, 1e-8, None)),
+    ("--optimizer adam --lr 0.001", ("mlp_table", "adam", 0.001, 0.03, None)),
+    ("--protocol scaffold", ("mlp_table", "sgd", 0.005, 1e-8, None)),
+    ("--optimizer sgd --lr 0.1", ("mlp_table", "sgd", 0.1, 1e-8, None)),
     ("--protocol qg --model mlp_table", ("mlp_table", "sgd", 0.005, 1e-8, None)),
     ("--model mlp", ("mlp", "sgd", 0.02, 1e-8, None)),
     (f"--weights {OLD_MODEL}", ("mlp", "sgd", 0.02, 1e-8, None)),
@@ -48,15 +48,14 @@ def train(table, folder, **flags):
     ("--restarts 10", ("mlp_table", "adamw", 0.03, 0.03, 40)),
 ], ids=range(10))  # fmt: skip
 def test_defaults_follow_the_flags(words, expected):
-    for kind in (Config, PruningCommand)[: 1 if "dp_noise" in words else 2]:
+    for kind in (Config, PruningConfig)[: 1 if "dp_noise" in words else 2]:
         config = parse(kind, ["--dataset_name", "table", *words.split()], "")
         assert (config.model, config.optimizer, config.lr, config.eps, config.epochs) == expected
 
 
 def test_data_frames_have_the_defaults_of_files():
-    assert PruningCommand.choose_defaults({"dataset_name": "table-0a1b2c"}) == Config.choose_defaults(
-        {"dataset_name": "table"}
-    )
+    of_frames = choose_defaults(Config, {"dataset_name": "table-0a1b2c"})
+    assert of_frames == choose_defaults(Config, {"dataset_name": "table"})
 
 
 @pytest.mark.parametrize(("rows", "epochs"), [(36, 150), (1024, 100), (25_600, 20), (256_000, 2), (5_000_000, 1)])

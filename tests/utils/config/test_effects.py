@@ -167,7 +167,6 @@ EXAMPLES: dict[str, list[tuple[str, str]]] = {
     "microbatches": [("--microbatches 4", "--microbatches 4 --stages 2")],
     "run_name": [("--run_name a --stage1_dir x", "--run_name a")],
     "results_dir": [("--results_dir a --stage1_dir x", "--results_dir a")],
-    "model": [("--model mlp --model_A cnn", "--model mlp --model_A mlp")],
     "pruning_algorithm": [("--pruning_algorithm if --stage 1", "--pruning_algorithm if --stage 2")],
     "train_ratio": [
         ("--train_ratio 0.7 --audit", "--train_ratio 0.7 --audit --pruning_algorithm if"),
@@ -267,8 +266,9 @@ def test_a_group_gives_its_flags_a_section_a_condition_and_a_check():
         pass
 
     for words, reason in ("--toy 2", "--protocol qg"), ("--toy 2 --protocol qg", "--mode star"):
-        with pytest.warns(UserWarning, match=f"--toy has no effect here: it needs {reason}"):
-            assert select_group(parse(WithToys, words.split(), ""), ToyFlags) == {"toy": 2}
+        with pytest.raises(UsageError, match=f"--toy has no effect here: it needs {reason}"):
+            parse(WithToys, words.split(), "")
+    assert select_group(parse(WithToys, "--toy 2 --protocol qg --mode star".split(), ""), ToyFlags) == {"toy": 2}
     for toy, line in (0, "greater than 0"), (9, "above --num_workers"):
         with pytest.raises(UsageError, match=line):
             WithToys(toy=toy)
@@ -299,7 +299,7 @@ def test_defaults_and_replayed_values_are_not_spoken_of(tmp_path):
     file = tmp_path / "config.json"
     file.write_text(json.dumps({"config": {"gamma": 0.5, "local_epochs": 3, "dirichlet": True}}))
     assert said(f"--config {file}") == []
-    assert len(said(f"--config {file} --gamma 0.5")) == 1
+    assert len(said(f"--config {file} --gamma 0.6")) == 1
     [line] = said(f"--config {file} --nonIID")  # the recorded --dirichlet goes on to decide
     assert "--nonIID" in line and "--no-dirichlet" in line
 

@@ -16,7 +16,7 @@ from decentralized.training.core.data_split import resolve_workers
 from decentralized.training.storage.run_folder import name_run
 from decentralized.utils.args import Config
 from decentralized.utils.config.parser import parse
-from decentralized.utils.config.pruning_flags import PruningCommand
+from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.process.command import command, leave
 from decentralized.utils.process.progress import bar
 from tests import ROOT
@@ -100,7 +100,7 @@ def test_a_kernel_trains_and_goes_on_as_it_was(notebook, tmp_path):
     assert "--dataset_name" in asked.out and asked.value == "0" and not asked.errors
 
     # without words it takes the defaults, not what the kernel was started with
-    for cell, kind in (("main()", Config), ("import main_pruned; main_pruned.main()", PruningCommand)):
+    for cell, kind in (("main()", Config), ("import main_pruned; main_pruned.main()", PruningConfig)):
         folder = Path("results", name_run(resolve_workers(parse(kind, [], ""))), "stage1")
         (tmp_path / folder / "file").mkdir(parents=True)
         assert f"{folder} contains files but no run" in notebook.run(cell).err

@@ -1,0 +1,76 @@
+"""Give the cells of a grid the same defaults, so that they differ only in what the user varies.
+
+A default may follow from a varied flag: ``--protocol qg`` needs SGD, and a table's epochs depend on the workers. Such a
+setting gets one value that all cells can run. Cells with other data, another network or another optimizer keep the
+defaults that follow from these.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+from decentralized.utils.args import Config
+from decentralized.utils.config.conditions import without_effect
+from decentralized.utils.config.defaults import choose_defaults, needs_table_size
+from decentralized.utils.errors import UsageError
+from decentralized.utils.process.command import refuse_without_memory
+
+Flags = Mapping[str, Any]
+
+LEADING = ("dataset_name", "dataset_path", "model", "pretrained", "weights", "trainable", "optimizer")
+OF_EACH_CELL = ("alpha", "concentration", "gamma")  # they only translate another flag
+# Every cell can run a general default, except for these: ridge needs its head and its graph, and owners their number.
+SPECIAL_WINS = ("trainable", "mode", "num_workers")
+
+
+def share_defaults(command: type[Config], cells: Sequence[Flags]) -> list[dict[str, Any]]:
+    """Return the further flags of each cell."""
+    groups: dict[tuple[Any, ...], list[int]] = {}
+    for k, flags in enumerate(cells):
+        groups.setdefault(tuple(flags.get(name) for name in LEADING), []).append(k)
+
+    shared: list[dict[str, Any]] = [{} for _ in cells]
+    for group in groups.values():
+        # A shared value changes the defaults after it. So settle the first difference, and look again.
+        while len(group) > 1:
+            defaults = [list_effective_defaults(command, {**cells[k], **shared[k]}) for k in group]
+            if not (difference := find_first_difference(defaults)):
+                break
+            name, value = difference
+            for k, own_defaults in zip(group, defaults, strict=True):
+                if name in own_defaults:
+                    shared[k][name] = value
+    return shared
+
+
+def list_effective_defaults(command: type[Config], flags: Flags) -> dict[str, Any]:
+    """Return the defaults that have an effect on a cell, with those that its data decide. A cell that cannot run has
+    none, and reports its fault in its turn."""
+    try:
+        defaults = choose_defaults(command, flags)
+        config = command(**defaults, **flags)
+    except UsageError:
+        return {}
+    if config.num_workers is None or needs_table_size(config):
+        from decentralized.training.core.data_split import resolve_workers  # which loads PyTorch
+
+        with contextlib.suppress(UsageError), refuse_without_memory():
+            config = resolve_workers(config)
+    names = [name for name in ("num_workers", *defaults) if name not in flags and name not in OF_EACH_CELL]
+    idle = dict(without_effect(config, dict.fromkeys(names)))
+    return {name: getattr(config, name) for name in names if name not in idle}
+
+
+def find_first_difference(cells: Sequence[Flags]) -> tuple[str, Any] | None:
+    """Return the first default that differs between cells, and the value that all of them can run."""
+    for name in max(cells, key=len):
+        values = {cell[name] for cell in cells if name in cell}
+        if len(values) < 2:
+            continue
+        general = getattr(Config(), name)
+        if general in values and name not in SPECIAL_WINS:
+            return name, general
+        return name, min(values - {general, None})
+    return None

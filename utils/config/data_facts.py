@@ -1,0 +1,54 @@
+"""Tell what the defaults (defaults.py) must know of the data. These functions read files."""
+
+from __future__ import annotations
+
+import dataclasses
+from types import SimpleNamespace as Settings
+from typing import Any
+
+from decentralized.utils.args import Config
+from decentralized.utils.errors import UsageError
+from decentralized.utils.process.command import compute_once
+from decentralized.utils.registry import RECOGNITION, is_published_data, is_table_data, load
+
+OWN_DATA = ("table", "text", "imagefolder", "audiofolder")  # with labels, and perhaps with owners
+PHOTOGRAPHS = ("cifar10", "cifar100", "svhn", "tinyimagenet")
+
+
+def recognize_data(s: Settings) -> str:
+    """Return the name of the data set that reads ``--dataset_path``."""
+    if s.dataset_path is None:
+        return Config.dataset_name
+    if s.columns:
+        return "table"
+    arguments = [s.dataset_path, s.text_column, s.label_column]
+    recognize = load(RECOGNITION, "data", "recognition")
+    return compute_once("kind of data", arguments, lambda: recognize(*arguments))
+
+
+def find_owner_column(s: Settings) -> str | None:
+    """Return the column of the owners that ``--columns`` names."""
+    if not s.columns or not is_table_data(s.dataset_name):
+        return None
+    return load(RECOGNITION, "columns", "recognition")(s.columns).get("owner_column")
+
+
+def has_photographs(s: Settings) -> bool:
+    """Return whether the samples are colour images."""
+    if is_published_data(s.dataset_name) or s.data == "audiofolder":
+        return s.dataset_name in PHOTOGRAPHS
+    return bool(ask_data("colours", s))
+
+
+def count_owners(s: Settings) -> int | None:
+    """Return how many owners have training samples."""
+    return ask_data("owners", s)
+
+
+def ask_data(question: str, s: Settings) -> Any:
+    """Read the data, which the running command keeps. Return None if that fails, since the run reports the cause."""
+    try:
+        config = Config(**{field.name: getattr(s, field.name) for field in dataclasses.fields(Config)})
+        return load(RECOGNITION, question, "recognition")(config)
+    except UsageError:
+        return None
