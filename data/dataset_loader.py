@@ -24,6 +24,7 @@ import numpy as np
 import torch
 from torch import Tensor
 
+from decentralized.data.annotations.spellings import merge_spellings
 from decentralized.data.cache import default_cache_dir, digest_of_files, read_cache, write_cache
 from decentralized.data.core.arrays import Arrays, Owners, ReadOptions
 from decentralized.data.core.given_form import Unscaled, keep_form
@@ -221,6 +222,8 @@ def _decoded(name: str, arrays: Arrays, options: ReadOptions) -> Arrays:
         arrays = given(arrays)
     if wrong := describe_misfit(arrays):
         raise UsageError(f"{name}: {wrong}; " + (CHANGE if own else "put the original files there"))
+    if not options.may_have_one_class:  # a team settles its classes together
+        arrays = merge_spellings(arrays)
     if not arrays.sources:
         arrays = replace(arrays, sources=tuple(f"train {i}" for i in range(len(arrays.targets_n))))
     m = len(arrays.test_targets_m)

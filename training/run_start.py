@@ -16,6 +16,7 @@ from decentralized.networks.own_outputs import find_selected_output
 from decentralized.training.core.data_split import find_direction
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.core.validation_set import say_unused_fraction
+from decentralized.training.protocols import load_protocol
 from decentralized.training.setup.adaptation import describe_adaptation
 from decentralized.training.setup.build import describe
 from decentralized.training.setup.mixed_precision import estimate_time_factor, suggest_amp

@@ -21,7 +21,8 @@ from decentralized.benchmarks.cifar_folders import LABELS, list_image_flags
 from decentralized.benchmarks.harness import POSITIVE, FurtherOptions, Report, benchmark, option
 from decentralized.benchmarks.stored_results import load_result, time_command
 from decentralized.benchmarks.tables import Table
-from decentralized.pruning.jobs.refitted_models import open_stage2, refit_model
+from decentralized.pruning.jobs.refitted_models import refit_model
+from decentralized.pruning.stage2.sample_results import open_trainings
 from decentralized.training.core.data_split import load_data
 from decentralized.training.scoring.stage1 import FinishedRun, open_finished_run
 from decentralized.utils.config.parser import make_config
@@ -100,7 +101,10 @@ def open_last_stage(folder: Path) -> FinishedRun:
     """Return the stage 2 in a folder, or else its stage 1."""
     stage1 = open_finished_run(make_config(PruningConfig, {"stage1_dir": str(folder), "quiet": True}))
     path = RunFolder(folder).last_comparison_path
-    return open_stage2(stage1, read_json(path)) if path.is_file() else stage1
+    if not path.is_file():
+        return stage1
+    comparison = read_json(path)
+    return open_trainings(stage1, (comparison["stage2"], folder / comparison["runs"]["stage2"][0]))[0]
 
 
 def measure_models(name: str, run: FinishedRun, seconds: float) -> Results:

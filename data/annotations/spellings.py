@@ -55,7 +55,7 @@ def choose_spellings(
     """Return the commonest spelling for each name that is merged, and notes."""
     # Where A and a differ, C and c are two classes as well, although they look alike.
     has_cased_letters = any(is_apart and len(group[0]) == 1 for group, is_apart in zip(groups, are_apart, strict=True))
-    new_names = {}
+    new_names: dict[str, str] = {}
     separate_groups = []
     for group, is_apart in zip(groups, are_apart, strict=True):
         if is_apart or (has_cased_letters and len(group[0]) == 1):

@@ -45,7 +45,7 @@ class LabelMatch(NamedTuple):
 
 def match_classes(values_R: np.ndarray, class_R: np.ndarray) -> LabelMatch:
     """Count how well the values of a column stand for one class each, and each class has one value."""
-    key_R, distinct = pd.factorize(np.where(values_R == "", None, values_R) if values_R.dtype == object else values_R)
+    key_R, distinct = pd.factorize(pd.Series(values_R).mask(values_R == "") if values_R.dtype == object else values_R)
     if len(distinct) >= len(pd.unique(class_R)):  # otherwise an empty cell may stand for a class
         key_R, class_R = key_R[key_R >= 0], class_R[key_R >= 0]
     rows = len(key_R)

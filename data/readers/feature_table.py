@@ -36,7 +36,7 @@ from decentralized.data.columns.row_parts import (
     leave_out_persons,
 )
 from decentralized.data.columns.row_sources import Source, join_cells, prepare_sources, read_sources, rename_columns
-from decentralized.data.columns.targets import read_labels
+from decentralized.data.columns.targets import keep_na_class, read_labels
 from decentralized.data.core.arrays import Arrays, ReadOptions
 from decentralized.data.core.file_search import displayable, listed
 from decentralized.data.core.kinds import SampleKind
@@ -273,6 +273,8 @@ def choose_columns(
         raise UsageError(f"table: {where} has the columns {names}: choose the one to predict with --label_column")
     if sources[0].names is not None and choices[labels[0]].absent is None and len(labels) == 1:
         choices[labels[0]] = replace(choices[labels[0]], absent=("?",))  # a DataFrame has NaN, so NA is meant
+    if len(labels) == 1:
+        choices[labels[0]] = keep_na_class(choices[labels[0]], labels[0], sources)
     if len(labels) == 1 and any(has_label_sets(table.cells[labels[0]]) for table in tables):
         choices[labels[0]] = replace(choices[labels[0]], kind="finding")
     if roles.part is None:
@@ -311,6 +313,7 @@ def describe_tables(
 def _follow_known_column(choice: Choice, known: Column) -> Choice:
     """Give a choice the kind of a model's column, and its date order and missing words unless the user has set them."""
     absent = known.absent if choice.absent is None else choice.absent
+    choice = replace(choice, has_multipliers=known.has_multipliers, is_past=known.is_past)
     return replace(choice, kind=known.kind, order=choice.order or known.order, absent=absent)
 
 

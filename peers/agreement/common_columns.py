@@ -28,6 +28,7 @@ from decentralized.data.columns.row_sources import join_cells
 from decentralized.data.core.arrays import Arrays
 from decentralized.data.core.file_search import listed
 from decentralized.data.readers.feature_table import say_leaks, say_left_out
+from decentralized.data.tables.notation import MULTIPLIERS
 from decentralized.data.tables.table_files import plain_name
 from decentralized.peers.agreement.joint_counts import Counting, count_jointly
 from decentralized.peers.agreement.own_samples import OwnSamples, OwnTable
@@ -50,6 +51,8 @@ class Heading:
     unit: str
     order: str
     absent: list[str] | None
+    has_multipliers: bool = False
+    is_past: bool = False
 
 
 @dataclass(frozen=True)
@@ -155,7 +158,7 @@ def list_headings(table: OwnTable) -> Headings:
     label_copies = [plain_name(name) for name, match in table.rows.label_matches.items() if match.is_close]
     return Headings(table.rows.label, [
         Heading(one.name, one.remark if one.kind == LEFT_OUT else one.kind, one.mark, one.unit, one.order,
-                None if one.absent is None else list(one.absent))
+                None if one.absent is None else list(one.absent), one.has_multipliers, one.is_past)
         for one in named
     ], label_copies)  # fmt: skip
 
@@ -174,14 +177,18 @@ def agree_on_kind(headings: Mapping[int, Heading], pool: Pool) -> Column:
         )
     remedy = f"correct its cells, or {NEW_TEAM} --category_columns or --columns"
     kind = pool.require_equal({k: one.kind for k, one in filled.items()}, f"the kind of the column {shown}", remedy)
+    has_multipliers = any(one.has_multipliers for one in filled.values())
     units = {k: one.unit for k, one in filled.items() if one.unit}
+    if has_multipliers:  # an owner with nothing but K has taken it for a unit
+        units = {k: unit for k, unit in units.items() if unit.lower() not in MULTIPLIERS}
     unit = pool.require_equal(units, f"the unit of the column {shown}", "convert it") if units else ""
     marks, orders = ({getattr(one, key) for one in filled.values()} - {""} for key in ("mark", "order"))
     mark, order = (found.pop() if len(found) == 1 else "" for found in (marks, orders))  # else new rows must show it
     absent = first.absent
     if kind == "number":  # a code that one owner has found holds for all
         absent = sorted({word for one in filled.values() for word in one.absent or ()}) or absent
-    return Column(first.name, kind, mark, unit, order, None if absent is None else tuple(absent))
+    column = Column(first.name, kind, mark, unit, order, None if absent is None else tuple(absent))
+    return replace(column, has_multipliers=has_multipliers, is_past=any(one.is_past for one in filled.values()))
 
 
 def settle_codes(column: Column, tables: Sequence[OwnTable]) -> Counting[Column]:
@@ -216,7 +223,9 @@ def read_own_values(table: OwnTable, features: Sequence[Column]) -> tuple[Values
     own = {plain_name(column.name): column for column in table.columns}
     columns = []
     for feature in features:
-        column = replace(own[plain_name(feature.name)], kind=feature.kind)
+        column = replace(own[plain_name(feature.name)], kind=feature.kind, is_past=feature.is_past)
+        if feature.has_multipliers:
+            column = replace(column, has_multipliers=True, unit=feature.unit)
         if feature.kind == "number" and feature.absent:
             column = replace(column, absent=(*feature.absent, *(column.absent or ())))
         columns.append(column)

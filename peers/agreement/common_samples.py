@@ -5,6 +5,7 @@ Legend: n training and validation samples, m test samples, C channels, K classes
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 
@@ -12,6 +13,7 @@ import numpy as np
 import torch
 from torch import Tensor
 
+from decentralized.data.annotations.spellings import are_told_apart, choose_spellings, group_spellings
 from decentralized.data.columns.encoding import find_scaling
 from decentralized.data.columns.quantiles import count_on_grid
 from decentralized.data.columns.targets import rank_class
@@ -20,7 +22,6 @@ from decentralized.data.core.direction import has_direction
 from decentralized.data.core.file_search import listed
 from decentralized.data.core.kinds import Images, Tokens
 from decentralized.data.corrections.matching import Corrections
-from decentralized.data.labelling.sample_parts import say_alike
 from decentralized.data.tasks.classification import Classification
 from decentralized.data.tasks.multilabel import UNKNOWN, Multilabel
 from decentralized.data.tasks.regression import Regression
@@ -28,7 +29,7 @@ from decentralized.data.tasks.task import Task
 from decentralized.networks.input_size import read_input_size
 from decentralized.peers.agreement.common_columns import NEW_TEAM, agree_on_columns
 from decentralized.peers.agreement.own_samples import OwnSamples
-from decentralized.peers.agreement.slips import check_truth_words, compare_medians, compare_words, make_slip
+from decentralized.peers.agreement.slips import check_truth_words, compare_medians, compare_words
 from decentralized.peers.exchange.pools import Disagreement, Pool
 from decentralized.peers.upgrade import restore_reading
 from decentralized.training.core.fitting_length import choose_values
@@ -46,7 +47,8 @@ TASKS = {"classification": "classes", "regression": "regression targets", "multi
 class Outline:
     """Say what an owner's samples are like. ``names``: of its classes, findings or values, unless the team file lists
     them; ``reading``: how its files became samples; ``new_names``: classes that only its corrections name;
-    ``has_direction``: mirroring would change one of its classes; ``context``: the tokens that its texts need."""
+    ``has_direction``: mirroring would change one of its classes; ``context``: the tokens that its texts need;
+    ``distinct_names``: spellings of a class that its inputs tell apart."""
 
     train: Positive
     val: Positive
@@ -59,6 +61,7 @@ class Outline:
     new_names: list[str] | None = None
     has_direction: bool = False
     context: Count = 0
+    distinct_names: list[str] | None = None
 
 
 @dataclass(frozen=True)
@@ -89,12 +92,23 @@ def agree_on_samples(own: Sequence[OwnSamples], pool: Pool, classes: Sequence[st
         parts = agree_on_values(parts, [part.used_ids for part in own], outlines, pool, is_bounded=is_table)
         return Agreement(parts, corrections, mean_C, std_C, outlines)
 
-    all_names = {name for one in outlines.values() for name in one.names}
+    spellings, notes = agree_on_spellings(outlines) if parts[0].task.one_class else ({}, [])
+    all_names = {spellings.get(name, name) for one in outlines.values() for name in one.names}
     names = list(classes or sorted(all_names, key=rank_class if is_table else None))
-    slips = check_classes(names, parts[0].task, outlines, pool)
-    corrections = [rename_corrections(part.corrections, part.arrays.task, names) for part in own]
-    parts = [rename_labels(replace(part, notes=(*part.notes, *slips)), names) for part in parts]
+    notes += check_classes(names, parts[0].task, outlines, pool, spellings)
+    corrections = [rename_corrections(part.corrections, part.arrays.task, names, spellings) for part in own]
+    parts = [rename_labels(replace(part, notes=(*part.notes, *notes)), names, spellings) for part in parts]
     return Agreement(parts, corrections, mean_C, std_C, outlines)
+
+
+def agree_on_spellings(outlines: Mapping[int, Outline]) -> tuple[dict[str, str], list[str]]:
+    """Return the spelling of most owners for each class that some spell otherwise, and notes.
+
+    Single letters stay apart, since no owner may have both to compare them."""
+    owner_counts = Counter(name for one in outlines.values() for name in one.names)
+    distinct = {name for one in outlines.values() for name in one.distinct_names or ()}
+    groups = [group for group in group_spellings(owner_counts) if len(group[0]) > 1]
+    return choose_spellings(groups, [not distinct.isdisjoint(group) for group in groups], owner_counts)
 
 
 def agree_on_inputs(
@@ -111,7 +125,9 @@ def agree_on_inputs(
     return parts, *Tokens.measure_scaling(parts[0].inputs_n)
 
 
-def check_classes(names: Sequence[str], task: Task, outlines: Mapping[int, Outline], pool: Pool) -> list[str]:
+def check_classes(
+    names: Sequence[str], task: Task, outlines: Mapping[int, Outline], pool: Pool, spellings: Mapping[str, str]
+) -> list[str]:
     """Raise Disagreement where the team cannot learn these classes or findings. Return the slips in their names."""
     if task.one_class and len(names) < 2:
         raise Disagreement("all owners have the same single class, so there is nothing to learn: add others.")
@@ -121,9 +137,9 @@ def check_classes(names: Sequence[str], task: Task, outlines: Mapping[int, Outli
                 f"the --corrections of {pool.names[k]} suggest {listed(unknown, most=5)}, which no owner has in its "
                 "data: correct that file, and let all repeat their command."
             )
-    words = {k: one.names for k, one in outlines.items()}
+    words = {k: [spellings.get(name, name) for name in one.names] for k, one in outlines.items()}
     check_truth_words(words, pool)
-    return [*map(make_slip, say_alike(names)), *compare_words("the label", words, pool)]
+    return compare_words("the label", words, pool)
 
 
 def outline_samples(own: OwnSamples, has_names: bool, team_format: int) -> Outline:
@@ -136,6 +152,7 @@ def outline_samples(own: OwnSamples, has_names: bool, team_format: int) -> Outli
         if data.reading.get("ground") == 0:
             reading += ", on black"
     names = [name for name in data.task.names if name not in own.new_names]
+    groups = group_spellings(names) if has_names and data.task.one_class else []
     return Outline(
         train=len(own.train_ids),
         val=len(own.val_ids),
@@ -148,6 +165,7 @@ def outline_samples(own: OwnSamples, has_names: bool, team_format: int) -> Outli
         new_names=list(own.new_names) if has_names else [],
         has_direction=find_own_direction(own),
         context=choose_values(own.config, getattr(data, "fitting_flags", {})).get("context", 0),
+        distinct_names=[name for group in groups if are_told_apart(data, group) for name in group],
     )
 
 
@@ -232,31 +250,33 @@ def measure_moments(parts: Sequence[Tensor], pool: Pool) -> tuple[Tensor, Tensor
     return mean_K, torch.from_numpy(np.sqrt(pool.add([part.numpy() for part in squares]) / count))
 
 
-def rename_labels(data: Arrays, names: Sequence[str]) -> Arrays:
+def rename_labels(data: Arrays, names: Sequence[str], spellings: Mapping[str, str]) -> Arrays:
     """Return samples with the team's classes or findings. A finding that the owner does not have is unknown."""
     return replace(
         data,
         task=Classification(names) if data.task.one_class else Multilabel(names),
-        targets_n=renumber_labels(data.targets_n, data.task, names),
-        test_targets_m=renumber_labels(data.test_targets_m, data.task, names),
+        targets_n=renumber_labels(data.targets_n, data.task, names, spellings),
+        test_targets_m=renumber_labels(data.test_targets_m, data.task, names, spellings),
     )
 
 
-def rename_corrections(corrections: Corrections | None, task: Task, names: Sequence[str]) -> Corrections | None:
+def rename_corrections(
+    corrections: Corrections | None, task: Task, names: Sequence[str], spellings: Mapping[str, str]
+) -> Corrections | None:
     """Return the corrections of an owner with the team's classes or findings."""
     if corrections is None:
         return None
     return replace(
         corrections,
-        old_labels_s=renumber_labels(torch.from_numpy(corrections.old_labels_s), task, names).numpy(),
-        new_labels_s=renumber_labels(torch.from_numpy(corrections.new_labels_s), task, names).numpy(),
+        old_labels_s=renumber_labels(torch.from_numpy(corrections.old_labels_s), task, names, spellings).numpy(),
+        new_labels_s=renumber_labels(torch.from_numpy(corrections.new_labels_s), task, names, spellings).numpy(),
     )
 
 
-def renumber_labels(targets_n: Tensor, task: Task, names: Sequence[str]) -> Tensor:
+def renumber_labels(targets_n: Tensor, task: Task, names: Sequence[str], spellings: Mapping[str, str]) -> Tensor:
     """Return the targets of an owner's task by the places of their names among the team's."""
     number = {name: k for k, name in enumerate(names)}
-    places = torch.tensor([number[name] for name in task.names])
+    places = torch.tensor([number[spellings.get(name, name)] for name in task.names])
     if task.one_class:
         return places[targets_n]
     return targets_n.new_full((len(targets_n), len(names)), UNKNOWN).index_copy(1, places, targets_n)

@@ -23,7 +23,7 @@ def find_exposure(job: TeamJob, weights_n: np.ndarray, features: int, unit: str,
 
     ``weights_n``: each training sample's share of a row of the sums. ``unit``: what such rows are, in the plural."""
     task = job.dataset.task
-    counts_C = np.zeros(0)
+    counts_C: np.ndarray = np.zeros(0)
     if task.one_class:
         counts_C = np.bincount(job.dataset.targets_n[job.train_ids], weights_n, minlength=task.num_outputs)
     own_counts = np.rint([weights_n.sum(), *counts_C])

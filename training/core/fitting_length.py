@@ -14,7 +14,7 @@ from decentralized.data.dataset_loader import Dataset
 from decentralized.training.core.start_model import find_start
 from decentralized.utils.args import Config
 from decentralized.utils.config.fields import AtLeast
-from decentralized.utils.config.preset_conditions import LONGEST_CONTEXT, models_language
+from decentralized.utils.config.network_kinds import LONGEST_CONTEXT, models_language
 from decentralized.utils.errors import name_flag
 from decentralized.utils.process.progress import say_once
 from decentralized.utils.registry import NETWORKS, get_reader_name, load

@@ -7,6 +7,8 @@ Legend: k samples that are not given for testing, F numbers of a sample.
 
 from __future__ import annotations
 
+from pathlib import Path
+
 import numpy as np
 import pandas as pd
 import torch
@@ -44,7 +46,7 @@ def _relate_frame(frame: pd.DataFrame, class_k: np.ndarray | None, owner_k: np.n
         columns.append(Column(OWNER, "owner"))
     row_k = np.arange(len(frame))
     part_k = np.full(len(frame), "train", object)
-    tables = [Table("", frame, row_k, "")]
+    tables = [Table(Path(), frame, row_k, "")]
     content = read_content(tables, columns, values)
     return relate_rows(tables, columns, content, row_k, part_k, class_k, group=None, stated_features=())
 

@@ -39,7 +39,8 @@ def test_na_is_a_class_only_beside_codes(others, is_class):
 
 def test_na_is_no_class_if_the_user_says_so_or_only_tests_have_it(tmp_path):
     three = np.resize(["AS", "EU", "NA"], COUNT)
-    assert read_rows(tmp_path, "features", options={"missing_values": ("NA",)}, label=three)[0].task.names == ("AS", "EU")
+    data, _ = read_rows(tmp_path, "features", options={"missing_values": ("NA",)}, label=three)
+    assert data.task.names == ("AS", "EU")
     hidden = ["NA" if part == "test" else ["AS", "EU"][k % 2] for k, part in enumerate(SPLIT)]
     assert read_rows(tmp_path, "features", label=hidden, split=SPLIT)[0].task.names == ("AS", "EU")
 
@@ -64,7 +65,8 @@ def test_spellings_stay_separate_if_the_inputs_tell_them_apart(tmp_path):
     data = read(save(tmp_path / "rows.csv", frame))
     assert data.task.names == ("Apple", "Pear", "Yes", "apple")
     assert "stay separate: 'Apple' and 'apple', since" in said(data)
-    texts = [f"{TEXTS[k % 7]} {k} {'shares rose' if label == 'Apple' else 'tastes sweet'}" for k, label in enumerate(labels)]
+    ends = np.where(labels == "Apple", "shares rose", "tastes sweet")
+    texts = [f"{TEXTS[k % 7]} {k} {end}" for k, end in enumerate(ends)]
     data = read(save(tmp_path / "texts.csv", pd.DataFrame({"text": texts, "label": labels})))
     assert data.task.names == ("Apple", "Pear", "Yes", "apple")
 
