@@ -30,6 +30,7 @@ from pathlib import Path
 from typing import Any
 
 from decentralized.training.shared_defaults import share_defaults
+from decentralized.training.stored_grid import read_shared_settings
 from decentralized.utils.args import Config
 from decentralized.utils.config.conditions import (
     check_options,
@@ -114,6 +115,11 @@ def list_cells(argv: Sequence[str], kind: type[Config]) -> tuple[dict[str, list[
     """Return the same for the flags of any command. The cells have no folder yet."""
     fixed, axes, options = _split(argv, kind)
     varied_flags = list(axes)
+    first_values = [word for name, values in axes.items() for word in (f"--{name}", values[0])]
+    with name_cell({name: values[0] for name, values in axes.items()}):
+        first_flags = read_flags(kind, [*fixed, *first_values], __doc__)
+    if axes or options:
+        fixed += spell_settings(read_shared_settings(kind, {**first_flags, **({"option": ()} if options else {})}))
     axes |= {name_option(name, GridConfig): values for name, values in options.items() if len(values) > 1}
     count = math.prod(map(len, axes.values()))
     if count > MOST_RUNS:
@@ -170,7 +176,7 @@ def spell_settings(settings: Mapping[str, Any]) -> list[str]:
         if value is None or isinstance(value, bool):
             words.append(f"--{name}" if value else f"--no-{name}")
         else:
-            words += [f"--{name}", str(value)]
+            words += [f"--{name}", *map(str, value if isinstance(value, tuple) else [value])]
     return words
 
 

@@ -27,7 +27,7 @@ from decentralized.training.storage.stored_corrections import store_corrections
 from decentralized.utils.args import Config
 from decentralized.utils.config.augmentation import may_mirror_own_images
 from decentralized.utils.config.conditions import asks_graph
-from decentralized.utils.config.origins import find_origins
+from decentralized.utils.config.origins import find_end_of_seeds, find_origins
 from decentralized.utils.process.progress import say_changes, say_once
 from decentralized.utils.registry import NETWORKS, is_of_user, is_published_data
 from decentralized.utils.stored.folder_reader import RunFolder
@@ -62,6 +62,8 @@ def write_record(job: Job, run_dir: Path, shards: Sequence[Tensor], notes: Mappi
         write_json(folder.corruption_path, job.corruption)
     if (origins := find_origins(job.config)) is not None:
         notes = {"origins": origins, **notes}
+    if end := find_end_of_seeds():
+        notes = {"end_of_seeds": end, **notes}
     # Last: a folder with this file is a run, whole but for its training.
     write_json(folder.config_path, {**describe(job), **notes})
 

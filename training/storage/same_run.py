@@ -213,5 +213,5 @@ def refuse_older_run(run_dir: Path, reason: str) -> CannotGoOn:
     again = f"To go on, train it again with --config {quote_word(stage.config_path)} and another --run_name"
     if not stage.model_path.is_file():
         return CannotGoOn(f"{cause} Its curves still open. {again}.")
-    start = f"start from its model with --weights {quote_word(stage.model_path)}"
-    return CannotGoOn(f"{cause} Its results and its model still open. {again}, or {start}.")
+    start = f"Add --weights {quote_word(stage.model_path)} to start from its model."
+    return CannotGoOn(f"{cause} Its results and its model still open. {again}. {start}")

@@ -8,7 +8,10 @@ from typing import Any
 
 from decentralized.utils.args import Config
 from decentralized.utils.config.from_record import stage1_at
+from decentralized.utils.errors import UsageError
+from decentralized.utils.process.shell_words import quote_word
 from decentralized.utils.stored.folder_reader import RunFolder
+from decentralized.utils.stored.run_files import read_json
 
 
 def find_record(config_class: type[Config], given: Mapping[str, Any]) -> str | None:
@@ -26,11 +29,16 @@ def list_continued(config_class: type[Config], given: Mapping[str, Any]) -> list
     """List the first stages under ``--run_name``, one for each seed, if the command continues or scores them."""
     if not given.get("run_name") or not is_continuing(config_class, given):
         return []
-    folder = RunFolder(Path(given.get("results_dir") or config_class.results_dir, given["run_name"]))
+    folder = locate_name(config_class, given)
     if not config_class.application:
         return folder.list_first_stages()
     folder = RunFolder(folder.path / config_class.application)
     return [results for results in (folder, *folder.list_seeds()) if results.has_run]
+
+
+def locate_name(config_class: type[Config], given: Mapping[str, Any]) -> RunFolder:
+    """Return the folder that ``--run_name`` names."""
+    return RunFolder(Path(given.get("results_dir") or config_class.results_dir, given["run_name"]))
 
 
 def is_continuing(config_class: type[Config], given: Mapping[str, Any]) -> bool:
@@ -42,8 +50,50 @@ def locate_named_run(config_class: type[Config], given: Mapping[str, Any]) -> di
     """Return the settings that say where the run under ``--run_name`` lies. Its record may have moved with it, and
     knows only its own seed."""
     place = {"results_dir": config_class.results_dir, "config": None}
-    runs = [stage if config_class.application else stage.parent for stage in list_continued(config_class, given)]
-    if not runs[0].is_seed:
+    stages = list_continued(config_class, given)
+    runs = [stage if config_class.application else stage.parent for stage in stages]
+    if not runs[0].is_seed or runs[0].path == locate_name(config_class, given).path:
         return place
     seeds = [int(run.path.name.removeprefix("seed-")) for run in runs]
-    return place | {"seed": seeds[0], "seeds": max(2, seeds[-1] - seeds[0] + 1)}
+    end = max(seeds[-1] + 1, seeds[0] + 2, *map(read_end_of_seeds, stages))
+    first = given.get("seed", seeds[0])
+    if first == end - 1 and "seeds" not in given:
+        run_name = quote_word(f"{given['run_name']}/seed-{first}")
+        raise UsageError(f"{given['run_name']} has several seeds: to continue only one, use --run_name {run_name}.")
+    return place | {"seed": first, "seeds": max(2, end - first)}
+
+
+def read_end_of_seeds(stage: RunFolder) -> int:
+    """Return the seed after the last one that the command of a stage asked for, or 0."""
+    try:
+        return int(read_json(stage.config_path)["end_of_seeds"])
+    except (UsageError, KeyError, TypeError, ValueError):
+        return 0
+
+
+def find_last_pruning(config_class: type[Config], given: Mapping[str, Any]) -> str | None:
+    """Return the config.json of the stage that was begun last, if ``--resume`` names no pruning of its own."""
+    if not given.get("resume") or not given.keys() <= Config.__dataclass_fields__.keys():
+        return None
+    stages = [stage for first in list_continued(config_class, given) for stage in first.parent.list_stages()]
+    records = [stage.config_path for stage in stages if stage.has_run]
+    return str(max(records, key=lambda path: path.stat().st_mtime)) if records else None
+
+
+def list_continued_cells(config_class: type[Config], given: Mapping[str, Any]) -> list[RunFolder]:
+    """List the runs of the grid under ``--run_name``, unless the command replaces them."""
+    if not given.get("run_name") or (given.get("overwrite") and not is_continuing(config_class, given)):
+        return []
+    runs = map(RunFolder, sorted(locate_name(config_class, given).path.glob("*-*/")))
+    cells = [run for run in runs if run.path.name.partition("-")[0] in Config.__dataclass_fields__ and not run.is_seed]
+    return [cell for cell in cells if cell.list_first_stages()]
+
+
+def check_single_run(config_class: type[Config], given: Mapping[str, Any]) -> None:
+    """Raise :class:`UsageError` where a command without several values would continue a grid."""
+    if is_continuing(config_class, given) and (cells := list_continued_cells(config_class, given)):
+        run_name = quote_word(f"{given['run_name']}/{cells[0].path.name}")
+        raise UsageError(
+            f"{given['run_name']} is a grid: give its flags with several values, or name one of its runs, as in "
+            f"--run_name {run_name}."
+        )

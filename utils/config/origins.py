@@ -26,6 +26,12 @@ def remember_flags(command: type[Config], flags: Mapping[str, Any]) -> None:
         undo_at_end(_given.pop)
 
 
+def find_end_of_seeds() -> int | None:
+    """Return the seed after the last one of ``--seeds``, so that ``--resume`` knows those that have not begun."""
+    flags = _given[-1] if _given else {}
+    return flags.get("seed", Config.seed) + flags["seeds"] if flags.get("seeds", 1) > 1 else None
+
+
 def find_origins(config: Config) -> dict[str, str] | None:
     """Return the origin of each setting that changes results and is no default; None if that is unknown."""
     if not _given:

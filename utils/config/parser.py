@@ -20,7 +20,7 @@ from decentralized.utils.config.defaults import choose_defaults, find_default
 from decentralized.utils.config.fields import GROUPS, OPTION, declared, read_type_hints
 from decentralized.utils.config.from_record import read_recorded, recorded_fields, recorded_files
 from decentralized.utils.config.idle_flags import check_given, check_momentum
-from decentralized.utils.config.named_run import find_record, locate_named_run
+from decentralized.utils.config.named_run import check_single_run, find_last_pruning, find_record, locate_named_run
 from decentralized.utils.config.second_network import divide_flags
 from decentralized.utils.config.suggestions import suggest_flag
 from decentralized.utils.errors import USER_NAMES, UsageError, name_flag, spell_flags
@@ -332,6 +332,8 @@ def make_config(config_class: type[C], given: Mapping[str, Any], varied: bool = 
     source = find_source(config_class, given)
     recorded: dict[str, Any] = {}
     if source is None:
+        if not varied:
+            check_single_run(config_class, given)
         given = divide_flags(given, recorded)
         config = config_class(**choose_defaults(config_class, given), **given)
         check_momentum(config, given)
@@ -354,8 +356,10 @@ def make_config(config_class: type[C], given: Mapping[str, Any], varied: bool = 
             recorded.pop("choose_ratio", None)  # which would choose it
         if given.keys() & {"pruning_algorithm", "audit", "smoothness", "sweep", "edges", "explain"}:
             recorded.pop("wrong_labels", None)  # which uses no scores
-        if "config" not in given and not config_class.application:  # its last pruning is not asked for again
+        if "config" not in given and not config_class.application:  # only --resume repeats its last pruning
             recorded = {name: value for name, value in recorded.items() if name in Config.__dataclass_fields__}
+            if flag == "run_name" and (last := find_last_pruning(config_class, given)):
+                recorded = recorded_fields(last, read_recorded(last), config_class) | recorded
         if given.keys() & {"protocol", "model"} and recorded.get("option"):
             replaced = config_class(**{**recorded, **given, "option": recorded["option"]})
             recorded["option"] = drop_unused_options(replaced).option
