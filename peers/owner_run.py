@@ -84,7 +84,7 @@ def read_owner(
         raise UsageError("this team file has --epsilon, so its owners must train with noise: use the command 'train'.")
     if choices.dataset_path is None:
         raise UsageError("give your own data with --dataset_path: a folder of images, a table, or texts.")
-    config = configure_owner(team, choices.code, dataset_path=choices.dataset_path, **choices.flags)
+    config = configure_owner(team, choices.code, folder, dataset_path=choices.dataset_path, **choices.flags)
     check_logs(config)
     read_samples = partial(read_own_samples, config, team.terms.classes, team_format=team.terms.format)
     previous = team.terms.previous

@@ -20,6 +20,7 @@ from typing import Any, get_type_hints
 from decentralized.peers import masking
 from decentralized.peers.links.owner_keys import Card
 from decentralized.peers.private.private_terms import Privacy, check_private_terms, plan_private_run
+from decentralized.peers.upgrade import is_older_team, recall_defaults
 from decentralized.utils.args import Config
 from decentralized.utils.config.fields import marked
 from decentralized.utils.config.from_record import WORDS, recorded_fields
@@ -448,7 +449,7 @@ def digest_file(path: Path, flag: str) -> str:
     return hashlib.sha256(data).hexdigest()
 
 
-def configure_owner(team: Team, code: Sequence[str], **own_flags: Any) -> Config:
+def configure_owner(team: Team, code: Sequence[str], folder: Path | None = None, **own_flags: Any) -> Config:
     """Return the configuration of an owner: the team's flags, its own, and the defaults for its data. Files lie beside
     the team file; ``code`` names the functions that may run. Raise UsageError where a digest differs."""
     flags = recorded_fields(str(team.path), {"config": team.terms.config, "execution": {}}, Config)
@@ -469,7 +470,10 @@ def configure_owner(team: Team, code: Sequence[str], **own_flags: Any) -> Config
     if team.terms.secure_aggregation and masking.has_default_graph(flags):
         fixed["mode"] = "all"
     own = {name: value for name, value in own_flags.items() if value is not None}
-    config = make_config(Config, {"batch_parts": 1, **flags, **fixed, **own}, varied=True)
+    defaults = {"batch_parts": 1, **recall_defaults(team, flags, folder)}
+    config = make_config(Config, {**defaults, **flags, **fixed, **own}, varied=True)
+    if is_older_team(team.terms.format):  # whose file cannot lose an ignored flag
+        return config
     if team.terms.privacy is not None:
         flags.pop("group_column", None)  # which private teams also read for images and texts
     check_given(config, {name: value for name, value in flags.items() if value is not None})

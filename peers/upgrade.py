@@ -19,6 +19,8 @@ from typing import Any, Protocol
 
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.protocols import has_whole_rounds
+from decentralized.utils.args import Config
+from decentralized.utils.config.from_record import recorded_fields
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.shell_words import quote_word
 from decentralized.utils.stored.folder_reader import RunFolder
@@ -29,6 +31,10 @@ FIRST_CONTINUED = 17
 FIRST_ALIKE = 18  # from this format on, --amp and prunings are as in this version
 LAST_WITH_RULES = 18  # up to this format, the reading of tables and texts named the format
 WARNING = "warning: "
+CHANGED_DEFAULTS = (
+    "model", "trainable", "pretrained", "protocol", "qg_momentum", "mode", "optimizer", "momentum", "epochs",
+    "batch_size", "lr", "eps", "wd", "scheduler", "gamma", "warmup_step", "worker_weights",
+)  # fmt: skip
 
 
 class Team(Protocol):
@@ -73,6 +79,20 @@ def check_rounds_go_on(job: Job, stage: RunFolder) -> None:
             "cannot go on. Its results still open. Let all owners use the version that began it, or make a new team "
             "file with 'next'."
         )
+
+
+def recall_defaults(team: Team, flags: Mapping[str, Any], folder: Path | None) -> dict[str, Any]:
+    """Return the defaults with which an older version has begun an owner's run. A team file has only the flags."""
+    if not is_older_team(team.terms.format):
+        return {}
+    if team.terms.privacy is not None:  # its record is written at the end
+        return {"pretrained": str(flags.get("model")).startswith("hf:")}
+    if folder is None or not RunFolder(folder).stage1.has_run:
+        return {}
+    path = str(RunFolder(folder).stage1.config_path)
+    record = {"config": read_run_config(path)["config"], "execution": {}}
+    record["config"] = {name: record["config"][name] for name in CHANGED_DEFAULTS if name in record["config"]}
+    return recorded_fields(path, record, Config)
 
 
 def is_older_team(team_format: int) -> bool:

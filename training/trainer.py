@@ -227,8 +227,8 @@ class Trainer:
             self._record()
             self.participants.introduce_run(self.job, self.rounds, self.run_dir)
             self.job.warn_of_schedule(self.rounds, self.stop_after)
-            for surprise in run_length.list_surprises(self.job, self.protocol, self.is_stage2):
-                warnings.warn(surprise, stacklevel=2)
+            if not self.is_stage2 and (warning := run_length.describe_unreached_limit(self.job, self.protocol)):
+                warnings.warn(warning, stacklevel=2)
             for leftover in self.run_dir.rglob(".*.tmp"):  # of a kill while writing
                 leftover.unlink()
         self.job.decisions.pop(BEST_ROUND, None)  # of another training of this job

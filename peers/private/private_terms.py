@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Any
 
 from decentralized.peers.private.codebook import Codebook, check_classes, check_codebook, read_codebook
-from decentralized.utils.config.network_defaults import is_published
+from decentralized.utils.config.network_kinds import is_published
 from decentralized.utils.errors import UsageError, name_flag
 from decentralized.utils.registry import NETWORKS, load
 from decentralized.utils.user_code import is_own

@@ -23,7 +23,8 @@ from decentralized.networks.lora import add_lora
 from decentralized.networks.trial_pass import check_network
 from decentralized.training.core.text_batches import find_ignored_padding
 from decentralized.training.prediction.text_output import written
-from decentralized.utils.config.defaults import find_defaults
+from decentralized.utils.args import Config
+from decentralized.utils.config.defaults import choose_defaults
 from decentralized.utils.errors import UsageError
 from tests import import_beside_torchvision
 
@@ -379,7 +380,7 @@ def test_networks_of_timm_load_by_their_names_on_the_hub(of_timm, tmp_path):
     ({"trainable": "head", "weights": "own.pt"}, False),
 ])  # fmt: skip
 def test_a_frozen_network_of_timm_is_pretrained(flags, is_pretrained):
-    assert find_defaults({"model": "timm:resnet18", **flags})[1].get("pretrained", False) == is_pretrained
+    assert choose_defaults(Config, {"model": "timm:resnet18", **flags}).get("pretrained", False) == is_pretrained
 
 
 # ---- unusual and broken folders -------------------------------------------------------------------------------------

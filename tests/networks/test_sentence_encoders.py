@@ -15,7 +15,8 @@ from decentralized import main
 from decentralized.networks import features
 from decentralized.networks.lora import add_lora
 from decentralized.utils import hub
-from decentralized.utils.config.defaults import find_defaults
+from decentralized.utils.args import Config
+from decentralized.utils.config.defaults import choose_defaults
 from decentralized.utils.config.network_kinds import models_language
 from decentralized.utils.errors import UsageError
 from tests.command import refused
@@ -57,7 +58,7 @@ def words(tmp_path, tmp_path_factory):
 
 
 def find_context(folder):
-    return find_defaults({"dataset_name": "text", "model": f"hf:{folder}"})[1].get("context")
+    return choose_defaults(Config, {"dataset_name": "text", "model": f"hf:{folder}"}).get("context")
 
 
 # ---- files that cannot be fetched -----------------------------------------------------------------------------------

@@ -1,5 +1,6 @@
 """Every team that a released version has stored opens. It goes on, or is refused before it sends anything."""
 
+import dataclasses
 import json
 from pathlib import Path
 
@@ -11,7 +12,7 @@ from decentralized.peers.owner_pruning import prune_together
 from decentralized.peers.owner_state import read_folder_owner
 from decentralized.peers.page import describe_result
 from decentralized.peers.pruning.pruning_request import Pruning
-from decentralized.peers.team_file import read_team
+from decentralized.peers.team_file import configure_owner, read_team
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.formats import FORMAT
 from decentralized.visualization.report import write_report
@@ -184,3 +185,14 @@ def test_a_new_team_stores_nothing_of_older_formats(tmp_path):
     team.finish("train")
     for path, content in read_files(tmp_path).items():
         assert b"is_described" not in content and b'"rules"' not in content and b'\\"rules\\"' not in content, path
+
+
+def test_an_older_run_keeps_the_defaults_that_it_began_with(tmp_path):
+    team = SmallTeam(tmp_path, [make_patients(0), make_patients(1)], "--epochs 1 --scheduler exponential")
+    stage = team.finish("train")[0].run.stage1
+    record = load(stage.config_path)
+    record["config"]["gamma"] = 0.1
+    stage.config_path.write_text(json.dumps(record))
+    older = dataclasses.replace(team.team, terms=dataclasses.replace(team.team.terms, format=18))
+    place = {"folder": stage.path.parent, "dataset_path": record["config"]["dataset_path"]}
+    assert [configure_owner(one, (), **place).gamma for one in (older, team.team)] == [0.1, 0.01]

@@ -10,7 +10,7 @@ import decentralized as dl
 from decentralized import main, main_pruned
 from tests.command import arguments, load, refused, summary, train
 
-LENGTH = re.compile(r"warning: .*(?:vanishes early|never reached).*: use (.*)")
+LENGTH = re.compile(r"warning: .*never reached.*: use (.*)")
 
 
 def list_remedies(folder, capsys, flags, name):
@@ -19,22 +19,12 @@ def list_remedies(folder, capsys, flags, name):
 
 
 @pytest.mark.fast_cases(1)
-@pytest.mark.parametrize(
-    "flags",
-    [
-        "--scheduler exponential --epochs 10",
-        "--scheduler multistep --milestones 1 2 --epochs 10",
-        "--protocol fedavg --scheduler exponential --epochs 10",
-        "--max_rounds 33",
-        "--protocol fedavg --max_rounds 7",
-    ],
-)
-def test_the_remedy_ends_a_warning_on_the_length_or_the_schedule(tmp_path, capsys, flags):
+@pytest.mark.parametrize("flags", ["--max_rounds 33", "--protocol fedavg --max_rounds 7"])
+def test_the_remedy_ends_a_warning_on_the_length(tmp_path, capsys, flags):
     _, [remedy] = list_remedies(tmp_path, capsys, flags, "warned")
     stage, further = list_remedies(tmp_path, capsys, f"{flags} {remedy}", "mended")
     assert further == []
-    if "--max_rounds" in flags:
-        assert summary(stage)["rounds"] == int(flags.split()[-1])
+    assert summary(stage)["rounds"] == int(flags.split()[-1])
 
 
 @pytest.mark.fast_cases(1)

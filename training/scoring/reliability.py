@@ -171,7 +171,7 @@ def doubt_scores(stage1: Stage1, method: str, has_ranks: bool = True) -> str | N
     """Return all reasons to doubt the scores of a method. ``has_ranks``: single scores are compared, as in a figure."""
     doubts = []
     limits = get_limits(method)
-    if limits.needs_converged_layer:
+    if has_ranks and limits.needs_converged_layer:
         layer = read_last_layer(stage1.run, stage1.config.target)
         doubts.append(doubt_convergence(layer, stage1.run.weight_decay))
     if has_ranks and limits.is_influence:
