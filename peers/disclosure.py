@@ -318,7 +318,7 @@ def describe_agreement(job: TeamJob, team: Team, traffic: Traffic) -> list[str]:
     """Return the sizes of all owners, the labels, the training, and the bytes that it takes."""
     task = job.dataset.task
     sizes = ", ".join(f"{team.names[k]} {outline.train:,}" for k, outline in job.outlines.items())
-    _, _, training_line, model_line = describe_job(job, count_rounds(job))
+    _, _, training_line, *_, model_line = describe_job(job, count_rounds(job))
     if not load_protocol(job.config).has_steps:
         training_line = "training  ridge, by one masked sum"
     traffic_line = (

@@ -38,6 +38,8 @@ from decentralized.workers.robust import exposed
 
 LONGEST_TEXT = 200  # letters of each sample that a run records
 PRODUCTS_AN_HOUR = 8e13  # multiplications by a CPU core that trains a ResNet (docs/manual/networks.md)
+CALLS_AN_HOUR = 3e6  # steps of one worker, or of several that are batched
+QUICK_PRODUCTS = 10**7  # of a sample: cnn_quick would be no faster than a network with fewer
 
 
 def write_record(job: Job, run_dir: Path, shards: Sequence[Tensor], notes: Mapping[str, Any]) -> None:
@@ -129,24 +131,25 @@ def suggest_augmentation(job: Job) -> None:
 
 
 def estimate_hours(job: Job, rounds: int) -> float:
-    """Return roughly how long a convolutional network trains on this CPU."""
+    """Return roughly how long a network trains on this CPU. Each step of a small one costs the interpreter's time."""
     config = job.config
     epochs = config.epochs * min(1, (config.max_rounds or rounds) / rounds)
     products = 3 * epochs * int(job.whole_N.sum()) * job.sample_products  # a step costs three forward passes
     threads = min(job.execution.threads, config.num_workers)
-    return estimate_time_factor(job) * products / threads / PRODUCTS_AN_HOUR
+    calls = epochs * job.steps_per_epoch * len(job.engine.chunks(range(config.num_workers)))
+    return max(estimate_time_factor(job) * products / threads / PRODUCTS_AN_HOUR, calls / CALLS_AN_HOUR)
 
 
 def describe_slow_training(job: Job, rounds: int) -> str | None:
-    """Return that a network for images will train for an hour or more on this CPU, or None."""
+    """Return that a network will train for an hour or more on this CPU, or None."""
     config = job.config
-    if job.execution.device != "cpu" or len(job.samples.shape) != 3 or config.model == "cnn_quick":
-        return None
     hours = estimate_hours(job, rounds)
-    if hours < 1:
+    if job.execution.device != "cpu" or hours < 1 or not load_protocol(config).has_steps:
         return None
     cores = count_noun(min(job.execution.threads, config.num_workers), "CPU core")
     duration = f"one training of {config.model} takes roughly {count_noun(round(hours), 'hour')} on {cores}"
+    if len(job.samples.shape) != 3 or config.model == "cnn_quick" or job.sample_products < QUICK_PRODUCTS:
+        return f"{duration}: it has --epochs {config.epochs:g}"
     flags = "--model cnn_quick" if max(job.samples.shape[1:]) <= 64 else "--model cnn_quick --image_size 64"
     if config.model == "resnet_quick":
         return f"{duration}: {flags} is faster, and less accurate"

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import copy
 import re
-import warnings
 from collections.abc import Callable, Mapping
 from functools import partial
 from pathlib import Path
@@ -58,7 +57,7 @@ def fit_inputs(model: Any, settings: dict[str, Any]) -> dict[str, Any]:
     if (reading := find_start_reading(settings)) is not None:
         return settings | {"scale": False} if reading.get("is_unscaled") else settings
     if form := find_unscaled_form(model, settings):
-        say(f"the module fails on standardized inputs, so it gets them unchanged (scale=False): samples of {form}")
+        say(f"the module cannot use standardized inputs, so it gets them unchanged (scale=False): samples of {form}")
         return settings | {"scale": False}
     if is_trained_on_unchanged(model, settings):
         say("the module seems to be trained, but it gets standardized inputs: scale=False leaves them unchanged")
@@ -98,7 +97,7 @@ def beats_constant(outputs: Tensor, targets_m: Tensor, task: Task) -> bool:
 
 
 def find_unscaled_form(model: Any, settings: dict[str, Any]) -> str | None:
-    """Return the type and shape of the given samples if a module takes only those. Warn if it garbles scaled ids."""
+    """Return the type and shape of the given samples if a module takes only those, or garbles scaled ids."""
     arrays = find_arrays(settings)
     if arrays is None or not _allows_unscaled_inputs(settings):
         return None
@@ -112,16 +111,9 @@ def find_unscaled_form(model: Any, settings: dict[str, Any]) -> str | None:
     build = partial(load_model, settings["model"], arrays.task.num_outputs, seed=0, options=options)
     with leave_no_trace():
         takes_scaled, has_cut = try_scaled(build, arrays)
-        needs_unchanged = not takes_scaled and try_unchanged(build, arrays)
-    if needs_unchanged:
-        return f"{str(inputs_n.dtype).removeprefix('torch.')} {list(inputs_n.shape[1:])}"
-    if has_cut and has_ids:
-        warnings.warn(
-            "the module cuts standardized inputs to whole numbers, as by .long(), which garbles ids: pass scale=False "
-            "to give it the inputs unchanged, or scale=True if this is intended",
-            stacklevel=2,
-        )
-    return None
+        is_garbled = has_cut and has_ids
+        needs_unchanged = (is_garbled or not takes_scaled) and try_unchanged(build, arrays)
+    return f"{str(inputs_n.dtype).removeprefix('torch.')} {list(inputs_n.shape[1:])}" if needs_unchanged else None
 
 
 def _allows_unscaled_inputs(settings: dict[str, Any]) -> bool:

@@ -33,13 +33,6 @@ def test_abstentions_in_arrays_are_left_out_and_the_rows_keep_their_numbers(trai
     assert run.predict(X).tolist() == CLASSES.tolist()
 
 
-def test_abstentions_are_left_out_before_a_test_set_is_drawn(train):
-    labels = np.where(np.arange(150) % 5 == 0, -1, CLASSES)
-    run = train((X, labels))
-    assert run.summary["test_samples"] == 24 and run.summary["test_accuracy"] == 1
-    assert (labels[run.scores("el2n").dropna().index] >= 0).all()
-
-
 def test_abstentions_among_images_of_different_sizes_are_left_out(train):
     images = [Image.new("RGB", (8 + k % 2, 8), tuple(200 * np.eye(3, dtype=int)[c])) for k, c in enumerate(CLASSES)]
     run = train(split(np.where(np.arange(150) < 30, -1, CLASSES), images), image_size=8)

@@ -139,9 +139,10 @@ def test_what_takes_scaled_inputs_gets_them(train, capsys):
     assert "unchanged" not in capsys.readouterr().err
 
 
-def test_a_module_that_cuts_scaled_ids_is_warned_of(train):
-    with pytest.warns(UserWarning, match="garbles ids: pass scale=False"):
-        assert train(np.c_[IDS[:, 1], ROWS], Mixed(is_clamped=True), max_rounds=1).config["scale"]
+@pytest.mark.parametrize("flags", [{}, {"scale": True}])
+def test_a_module_that_cuts_ids_gets_them_unchanged_unless_the_user_decides(train, flags):
+    run = train(np.c_[IDS[:, 1], ROWS], Mixed(is_clamped=True), max_rounds=1, **flags)
+    assert run.config["scale"] == bool(flags)
 
 
 def test_built_in_networks_take_inputs_that_are_not_scaled(train):

@@ -117,7 +117,7 @@ BALANCED = DataLoader(SKEWED, sampler=WeightedRandomSampler(7 / np.bincount(RARE
 @pytest.mark.parametrize("data", [BALANCED, {"bonn": BALANCED, "graz": BALANCED}, (BALANCED, SKEWED)])
 def test_a_balancing_sampler_sets_the_class_weights_unless_the_user_does(data):
     given, settings = take_data(data, None, {})
-    assert settings["class_weights"] == "balanced" and "the sampler balances" in given.arrays.notes[-1]
+    assert settings["class_weights"] == "balanced" and "the sampler balances" in " ".join(given.arrays.notes)
     assert take_data(data, None, {"class_weights": None})[1]["class_weights"] is None
 
 
@@ -129,9 +129,9 @@ def test_a_balancing_sampler_sets_the_class_weights_unless_the_user_does(data):
     ({"bonn": BALANCED, "graz": SKEWED}, {}),
     (BALANCED, {"dp_noise": 1.0}),
 ])  # fmt: skip
-def test_a_sampler_that_is_not_used_is_named(data, flags):
-    with pytest.warns(UserWarning, match="sampler.* is not used.*class_weights"):
-        assert "class_weights" not in take_data(data, None, flags)[1]
+def test_a_sampler_that_cannot_be_followed_is_refused(data, flags):
+    with pytest.raises(UsageError, match="sampler.* cannot be followed.*class_weights"):
+        take_data(data, None, flags)
 
 
 def test_a_note_says_how_scores_get_the_rows_of_a_sampler(tmp_path):

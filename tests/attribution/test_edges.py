@@ -122,6 +122,7 @@ def test_the_command_writes_keeps_and_draws_them(tmp_path, capsys):
 
 @pytest.mark.parametrize("protocol", ["fedavg", "relay", "pushsum", "local", "diloco", "chained"])
 def test_protocols_without_such_edges_are_refused(tmp_path, capsys, protocol):
-    words = [*FLAGS, "--protocol", protocol, "--mode", "tree", "--results_dir", str(tmp_path)]
+    graph = ["--mode", "tree"] if protocol in ("relay", "pushsum") else []
+    words = ["--edges", "--model", "mlp", "--protocol", protocol, *graph, "--results_dir", str(tmp_path)]
     assert "averages neighbours" in refused(capsys, main_pruned.main(words))
     assert not any(tmp_path.iterdir())  # said before anything is trained

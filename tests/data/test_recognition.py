@@ -15,6 +15,7 @@ from decentralized.utils.args import Config
 from decentralized.utils.config.parser import parse
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.errors import UsageError
+from decentralized.utils.process.command import restore_settings
 from decentralized.utils.registry import RECOGNITION
 from decentralized.valuation.args import ValuationConfig
 from tests.command import arguments, load, refused
@@ -211,6 +212,7 @@ def test_a_grid_looks_once_and_names_it(tmp_path, monkeypatch):
     looked = []
     monkeypatch.setitem(RECOGNITION, "data", lambda *asked: looked.append(asked) or "timeseries")
     words = ["--dataset_path", str(tmp_path / "mine"), "--results_dir", str(tmp_path), "--lr", "0.1", "0.2", "0.3"]
-    _, cells = cells_of(words)
+    with restore_settings():  # as in a command
+        _, cells = cells_of(words)
     assert len(looked) == 1 and {cell.config.dataset_name for cell in cells} == {"timeseries"}
     assert all("--dataset_name timeseries" in command_of(cell) for cell in cells)

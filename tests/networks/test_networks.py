@@ -252,7 +252,7 @@ def test_channels_last_computes_the_same():
 
 
 def test_a_network_without_a_linear_layer_is_refused():
-    with pytest.raises(UsageError, match="no nn.Linear"):
+    with pytest.raises(UsageError, match="ends with an nn.Linear"):
         head(nn.Sequential(nn.Conv2d(1, 1, 1), nn.Flatten()))
 
 

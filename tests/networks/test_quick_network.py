@@ -27,7 +27,7 @@ def test_it_takes_images_of_8_to_64_pixels_and_200_classes(name, channels):
         assert load_model(name, 200, shape, seed=0)(torch.ones(1, *shape)).shape == (1, 200)
 
 
-@pytest.mark.parametrize("flags", [(), ("--optimizer", "adam"), ("--momentum", "0.9"), ("--protocol", "scaffold")])
+@pytest.mark.parametrize("flags", [(), ("--optimizer", "adam"), ("--protocol", "scaffold")])
 def test_its_large_learning_rate_comes_only_with_its_optimizer(flags):
     config = parse(Config, [*QUICK, *flags], "")
     assert (config.epochs, config.lr) == (10, Config.lr if flags else 0.5)

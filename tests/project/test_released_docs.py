@@ -16,6 +16,7 @@ import pytest
 import torch
 
 from decentralized.utils import registry
+from decentralized.utils.config.parser import ALIASES
 from tests import ROOT
 from tests.api.test_api import SHORTER
 from tests.pages import read_blocks
@@ -23,7 +24,7 @@ from tests.project.parsers import find_parser
 
 STORED = "tests/released/9291de0a"
 PAGES = {"readme": "README.md", "api": "docs/manual/api.md", "own-ideas": "docs/manual/own-ideas.md"}
-REMOVED_FLAGS = {"--rules", "--tensorboard", "--no-tensorboard"}
+REMOVED_FLAGS = {"--rules", "--tensorboard", "--no-tensorboard", "--no-model_A"}
 NAMES = {  # each with the members that the docs show
     "train": "",
     "experiment": "",
@@ -109,6 +110,7 @@ def read_stored_flags() -> dict[str, set[str]]:
 def list_flags(command: str, parser: argparse.ArgumentParser) -> dict[str, set[str]]:
     """Return the flags that a command and its subcommands take today."""
     flags = {command: {flag for action in parser._actions for flag in action.option_strings}}
+    flags[command] |= {f"--{alias}" for alias, name in ALIASES.items() if f"--{name}" in flags[command]}
     for action in parser._actions:
         if isinstance(action, argparse._SubParsersAction):
             for name, subparser in action.choices.items():

@@ -88,7 +88,7 @@ def test_all_archived_runs_are_listed():
 @pytest.mark.fast_cases(len(FIRST))
 @pytest.mark.filterwarnings("ignore:the model always gives the same prediction", "ignore:--protocol d2 adjusts")
 @pytest.mark.parametrize("name", dict.fromkeys([*FIRST, *RUNS]))
-def test_an_archived_run_opens_and_ends_as_it_did_or_is_refused(copied, name):
+def test_an_archived_run_opens_and_ends_as_it_did_or_is_refused(copied, name, capsys):
     folder, _ = copied(name)
     stage, then = folder / "stage1", load(STORED / name / "stage1/summary.json")
     before = read_files(folder)
@@ -102,6 +102,9 @@ def test_an_archived_run_opens_and_ends_as_it_did_or_is_refused(copied, name):
         with pytest.raises(UsageError, match=f"is of format {run.record['format']}, and .*{REFUSED[name]}"):
             train(build_job(stage), stage)
         assert read_files(folder) == before
+    elif run.config["patience"]:  # which counted evaluations
+        assert train(build_job(stage), stage)["rounds"] >= then["rounds"]
+        assert "--patience now counts epochs" in capsys.readouterr().err
     else:
         assert train(build_job(stage), stage)["rounds"] == then["rounds"]
         torch.testing.assert_close(read_end(stage, name), read_end(STORED / name / "stage1", name), rtol=0, atol=1e-3)

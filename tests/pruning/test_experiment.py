@@ -16,6 +16,7 @@ from decentralized.training import grid_plan
 from decentralized.training.grid_plan import Needs, count_processes
 from decentralized.training.scoring import score_cache, stage1
 from decentralized.training.trainer import Trainer
+from decentralized.utils.config.parser import make_config
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.errors import UsageError
 from decentralized.utils.stored.score_files import read_scores
@@ -195,7 +196,7 @@ def test_the_advised_share_suits_the_smallest_worker():
 
 def test_a_retrained_ridge_regression_is_solved(tmp_path):
     flags = {"protocol": "ridge", "model": "mlp", "results_dir": str(tmp_path), "quiet": True}
-    run = stage1.open_stage1(PruningConfig(**flags))
+    run = stage1.open_stage1(make_config(PruningConfig, flags))
     assert torch.allclose(run.retrain_on(run.job.train_ids).run.final(), run.run.final(), atol=1e-4)
 
 

@@ -145,7 +145,7 @@ def test_several_seeds_are_listed_and_each_has_its_model(tmp_path, capsys):
 ])  # fmt: skip
 def test_the_plan_follows_the_flags(tmp_path, flags, trainings):
     config = parse(PruningConfig, arguments(tmp_path, *flags.split()), "", varied=True)
-    assert describe_plan(config, False).replace("stage 1 on all samples; ", "") == f"trainings{trainings}"
+    assert describe_plan(config).replace("stage 1 on all samples; ", "") == f"trainings{trainings}"
 
 
 @pytest.mark.slow

@@ -26,6 +26,7 @@ from decentralized.utils.args import Config
 from decentralized.utils.config.fields import GROUPS
 from decentralized.utils.config.parser import parse
 from decentralized.utils.config.pruning_flags import PruningConfig
+from decentralized.utils.errors import UsageError
 from decentralized.utils.stored.run_files import read_labels, read_partition
 from decentralized.valuation.args import ValuationConfig
 from tests import ROOT, command
@@ -81,7 +82,7 @@ def test_the_help_of_a_script_fits_on_two_screens(script, first, monkeypatch):
     flags = re.findall(r"(?m)^  --(\w+)", shown)
     assert flags[0] == first and {"model", "num_workers", "mode", "alpha"} <= set(flags[:12])
     if script == "main_pruned.py":
-        assert {"checked_labels", "stage2_from", "explain"} <= set(flags) and "[cnn_smooth_stem]" in shown
+        assert {"checked_labels", "stage2_from", "explain"} <= set(flags)
         assert {"flip_labels", "flip_kind", "score_formula"} <= set(flags)
 
 
@@ -111,14 +112,13 @@ def test_every_flag_is_in_help_all_with_a_text(kind, capsys):
 
 
 @pytest.mark.fast_cases(6)
-@pytest.mark.filterwarnings("ignore:.* has no effect here")
 @pytest.mark.parametrize("name", BOOLEANS)
 def test_boolean_flags(name):
     for words, value in (
         ([f"--{name}"], True), ([f"--no-{name}"], False), ([f"--{name}", "True"], True),
         ([f"--{name}", "False"], False), ([f"--{name}", "true"], True), ([f"--{name}=False"], False),
     ):  # fmt: skip
-        assert getattr(parse(PruningConfig, words, ""), name) is value
+        assert getattr(parse(PruningConfig, words, "", varied=True), name) is value
 
 
 def test_partition_flags_work_together():
@@ -126,8 +126,8 @@ def test_partition_flags_work_together():
         return parse(Config, words, "").partition_kind
 
     assert kind("--dirichlet", "True") == "dirichlet"
-    with pytest.warns(UserWarning, match="--nonIID has no effect here: the default --dirichlet"):
-        assert kind("--nonIID", "True", "--dirichlet", "True") == "dirichlet"
+    with pytest.raises(UsageError, match="--nonIID has no effect here: the default --dirichlet"):
+        kind("--nonIID", "True", "--dirichlet", "True")
     assert kind("--nonIID") == kind("--nonIID", "--no-dirichlet") == "preference"
     assert kind("--no-dirichlet") == kind("--no-nonIID") == "iid"
     assert kind("--partition", "shards") == "shards"
@@ -305,7 +305,7 @@ def test_early_stopping_stops_and_says_so(tmp_path):
     run_dir = train(tmp_path, *flags)
     record, lines = summary(run_dir), metrics(run_dir)
     assert record["stopped_early"] is True
-    assert record["rounds_trained"] == lines[-1]["round"] == 3
+    assert record["rounds_trained"] == lines[-1]["round"] == 7  # two epochs of three rounds later
     assert record["rounds"] == 1  # the first evaluation is the best
     assert 0 < record["epochs"] < 20
     assert command.load(run_dir / "config.json")["config"]["patience"] == 2

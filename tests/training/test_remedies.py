@@ -93,3 +93,8 @@ def test_the_printed_command_separates_the_scores_from_the_selection(capsys, cop
     after = {path.name: load(path / "summary.json") for path in run.glob("stage2*")}
     [new] = after.keys() - before.keys()
     assert "random_scores" in new and before.items() <= after.items()
+
+
+def test_a_run_without_end_is_refused_unless_its_rounds_are_limited(tmp_path, capsys):
+    assert "use fewer --epochs" in refused(capsys, main.main(arguments(tmp_path, "--epochs", "1e9")))
+    assert summary(train(tmp_path, "--epochs", "1e9", "--max_rounds", "2"))["rounds"] == 2

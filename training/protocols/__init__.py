@@ -50,6 +50,8 @@ from decentralized.workers.mixing import without_workers
 from decentralized.workers.rounds import begin_round, end_round
 from decentralized.workers.worker_vision import Fleet
 
+MOST_STEPS = 10**8  # of a worker; even a linear model needs most of a day for them
+
 
 def load_protocol(name: str | Config) -> Protocol:
     """Return the algorithm of a configuration, with its ``--option``; or the one of a name, with its defaults."""
@@ -74,6 +76,11 @@ def check_algorithm(job: Job) -> None:
     config, protocol = job.config, load_protocol(job.config)
     check_options(config, config.option)
     protocol.check(job)
+    if protocol.has_steps and job.total_steps > MOST_STEPS and not config.max_rounds:
+        raise UsageError(
+            f"--epochs {config.epochs:g} would take {job.total_steps:.2g} steps, but a run may have at most "
+            f"{MOST_STEPS:,}: use fewer --epochs, or a larger --batch_size."
+        )
     first_rounds = range(min(protocol.rounds(job), 10))  # an algorithm may leave out some averages
     if is_of_user(PROTOCOLS, config.protocol) and has_no_state(protocol):  # said before a folder is made
         for around in (protocol.plan(job, r).linear for r in first_rounds):

@@ -358,6 +358,8 @@ def warn_of_large_rate(config: Config) -> None:
         return
     margin = 1.5 if is_tuning else 4.0  # at twice its rate, a ResNet18 fell back to chance
     own_rate = find_default(Config, vars(config), "lr")
+    if not is_tuning:  # whose default does not follow the momentum
+        margin *= (1 - config.momentum) / (1 - Config.momentum)
     if config.lr > margin * own_rate:
         warnings.warn(
             f"--lr {config.lr:g} is large for {config.model}, which may learn badly and give unreliable scores: it is "

@@ -148,6 +148,8 @@ def check_replay(run_dir: Path, job: Job) -> None:
         raise refuse_older_run(run_dir, "this version builds its network differently")
     if not job.config.quiet:
         say_once("a run of an older version is replayed once, to check that this version trains it in the same way")
+    if job.config.patience:
+        say_once("--patience now counts epochs, so this run may stop at another round than in its own version")
     P = job.engine.layout.P
     replayed_NP = replay_rows(job, last)[:, :P]
     drift = measure_drift(job.engine.layout.from_canonical(last.tensors["rows"])[:, :P], replayed_NP)

@@ -10,8 +10,8 @@ from decentralized.utils.args import Config
 from decentralized.utils.config.from_record import stage1_at
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.shell_words import quote_word
+from decentralized.utils.stored.checked_json import read_json
 from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.run_files import read_json
 
 
 def find_record(config_class: type[Config], given: Mapping[str, Any]) -> str | None:

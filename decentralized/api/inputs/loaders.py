@@ -1,8 +1,7 @@
-"""Follow what the sampler of a DataLoader says, or warn that it is not used. Legend: n samples, C classes."""
+"""Follow what the sampler of a DataLoader says, or refuse it. Legend: n samples, C classes."""
 
 from __future__ import annotations
 
-import warnings
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import Any
@@ -64,12 +63,10 @@ def follow_loader(loader: DataLoader[Any], part: Part, notes: list[str]) -> Part
         return part
     if is_balancing(sampler, read_single_labels(part)):
         return replace(part, balanced_count=len(part.names))
-    warnings.warn(
-        f"the DataLoader's sampler ({type(sampler).__name__}) is not used, so all {len(part.names):,} samples count "
-        "alike: class_weights='balanced' favours rare classes, and a Subset chooses samples",
-        stacklevel=2,
+    raise UsageError(
+        f"the DataLoader's sampler ({type(sampler).__name__}) cannot be followed: pass loader.dataset to train on all "
+        f"{len(part.names):,} samples. class_weights='balanced' favours rare classes, and a Subset chooses samples."
     )
-    return part
 
 
 def is_mere_order(sampler: Any, n: int) -> bool:
@@ -97,7 +94,7 @@ def is_balancing(sampler: Any, labels_n: np.ndarray | None) -> bool:
 
 
 def weigh_classes(gathered: Gathered, settings: Mapping[str, Any]) -> dict[str, str]:
-    """Return the keyword that stands for samplers that balance the classes. Warn where it cannot."""
+    """Return the keyword that stands for samplers that balance the classes. Refuse them where it cannot."""
     train = gathered.parts[0]
     if not train.balanced_count or "class_weights" in settings:
         return {}
@@ -108,5 +105,7 @@ def weigh_classes(gathered: Gathered, settings: Mapping[str, Any]) -> dict[str, 
     else:
         gathered.notes.append("the sampler balances the classes, so class_weights='balanced' is set (None removes it)")
         return {"class_weights": "balanced"}
-    warnings.warn(f"the DataLoader's sampler is not used, and class_weights= is not set: {obstacle}", stacklevel=2)
-    return {}
+    raise UsageError(
+        f"the DataLoader's sampler cannot be followed, because {obstacle}: set class_weights='balanced', or None to "
+        "ignore the sampler."
+    )

@@ -69,7 +69,7 @@ def read_fields(data: Any, notes: list[str]) -> Fields:
     if has_items and hasattr(data, "__len__"):
         samples = [data[i] for i in range(len(data))]
         if isinstance(data, Dataset):
-            _warn_of_randomness(data, samples)
+            _refuse_randomness(data, samples)
     elif isinstance(data, Iterable):
         samples = _read_stream(data)
     else:
@@ -161,17 +161,16 @@ def _split_samples(samples: Sequence[Any]) -> Fields:
     return fields
 
 
-def _warn_of_randomness(dataset: Any, samples: Sequence[Any]) -> None:
-    """Warn where a Dataset gives other values when it is read again. Random numbers go on as without this check."""
+def _refuse_randomness(dataset: Any, samples: Sequence[Any]) -> None:
+    """Raise UsageError where a Dataset gives other values when it is read again. Random numbers stay as they are."""
     with keep_random_state():
         places = np.linspace(0, len(samples) - 1, READ_AGAIN).astype(int).tolist() if samples else []
         is_random = not all(_are_equal(samples[i], dataset[i]) for i in places)
     if is_random:
-        warnings.warn(
-            "the Dataset gives other values each time, as with random transforms, but it is read once: all epochs see "
-            "the same ones, and dl.open takes it for other data. Remove them, and set augment='crop_flip' or 'crop' "
-            "for images, 'noise' or 'mask' for sequences",
-            stacklevel=2,
+        raise UsageError(
+            "the Dataset gives other values each time, as with random transforms, but it is read only once: remove "
+            "them, and set augment='crop_flip' or 'crop' for images, or 'noise' or 'mask' for sequences. To train on "
+            "one draw, pass list(dataset)."
         )
 
 
@@ -206,7 +205,7 @@ def _read_hub_data(data: Any) -> Fields:
         fields = _split_samples(_read_stream(data))
     elif data.format["type"] == "custom":  # a transform of the program's
         samples = [data[i] for i in range(len(data))]
-        _warn_of_randomness(data, samples)
+        _refuse_randomness(data, samples)
         fields = _split_samples(samples)
     else:
         fields = data.with_format("arrow", columns=data.format["columns"])[:].to_pydict()

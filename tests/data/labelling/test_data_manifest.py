@@ -173,10 +173,10 @@ def test_files_are_found_as_windows_and_macos_write_them(write, load):
     assert "does not exist in the folder" in said(load)
 
 
-def test_labels_that_differ_in_their_spelling_alone_are_named(write, load):
+def test_labels_that_differ_in_their_spelling_alone_are_merged(write, load):
     write([*CATS[:3], "3.png,Dog.,anna,train", *CATS[4:]])
     data = load()
-    assert data.task.names == ("Dog.", "cat", "dog") and any("'Dog.' and 'dog'" in note for note in data.notes)
+    assert data.task.names == ("Dog.", "cat") and any("'dog' is 'Dog.'" in note for note in data.notes)
 
 
 @pytest.mark.parametrize(

@@ -11,8 +11,9 @@ from types import SimpleNamespace
 
 import pytest
 
-from decentralized import main_pruned
+from decentralized import main, main_pruned
 from decentralized.utils.args import Config
+from decentralized.utils.config import parser
 from decentralized.utils.config.conditions import asks_graph, only, without_effect
 from decentralized.utils.config.fields import POSITIVE, declared, flag, flag_group, select_group
 from decentralized.utils.config.parser import parse
@@ -352,8 +353,9 @@ class New(Protocol): ...
 def test_an_algorithm_of_ones_own_has_the_flags_of_the_one_it_derives_from(tmp_path, name, counts, silent, in_graph):
     file = tmp_path / "own.py"
     file.write_text(ALGORITHMS)
-    lines = said(f"--protocol {file}:{name} {counts} {silent}")
-    assert [line.split()[0] for line in lines] == [word for word in silent.split() if word.startswith("--")]
+    assert said(f"--protocol {file}:{name} {counts}") == []
+    for word, value in zip(silent.split()[::2], silent.split()[1::2], strict=True):
+        assert f"{word} has no effect" in said(f"--protocol {file}:{name} {counts} {word} {value}")[0]
     assert asks_graph(Config(protocol=f"{file}:{name}", chain_order="shortest")) == in_graph
 
 
@@ -361,15 +363,14 @@ def test_the_class_of_another_programs_algorithm_is_not_needed():
     assert asks_graph(SimpleNamespace(protocol="theirs", chain_order="fixed"))
 
 
-def test_main_warns_in_one_line_each_and_goes_on(tmp_path, capsys):
-    train(tmp_path, "--gamma", "0.5", "--min_delta", "0.1")
-    lines = [line for line in capsys.readouterr().err.splitlines() if "no effect" in line]
-    assert len(lines) == 2 and all(line.startswith("warning: --") for line in lines)
+def test_main_refuses_a_flag_that_the_training_ignores(tmp_path, capsys):
+    assert "--gamma has no effect" in refused(capsys, main.main(arguments(tmp_path, "--gamma", "0.5")))
+    assert not any(tmp_path.iterdir())
 
 
 def test_only_the_first_process_warns(monkeypatch):
     monkeypatch.setenv("RANK", "1")
-    assert said("--gamma 0.5") == []
+    assert said("--dice_hops 2") == []
     assert "contradicts" in said("--dirichlet --partition iid")[0]
 
 
@@ -412,8 +413,9 @@ def rest_of(words: str, name: str) -> tuple[str, ...]:
 @pytest.mark.ci_every(3)
 @pytest.mark.fast_cases(1)
 @pytest.mark.parametrize("words", sorted(HARMLESS))
-def test_a_flag_that_is_said_to_do_nothing_does_nothing(words, without, tmp_path):
+def test_a_flag_that_is_said_to_do_nothing_does_nothing(words, without, tmp_path, monkeypatch):
     name = words.split()[0].removeprefix("--").removeprefix("no-")
+    monkeypatch.setattr(parser, "check_given", lambda *_: None)
     plain = without(rest_of(words, name))
     run = train(tmp_path, *SHORT, *words.split())
     assert metrics(run) == metrics(plain)

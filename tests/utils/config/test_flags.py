@@ -42,7 +42,7 @@ def test_values_stay_as_they_are():
 def test_what_is_said_names_a_flag_as_it_is_documented(tmp_path, capsys):
     assert "--num_workers" in refused(capsys, main.main(arguments(tmp_path, "--num-workers", "many")))
     assert "--num_workers" in refused(capsys, main.main(arguments(tmp_path, "--num-workers", "-1")))
-    with pytest.warns(UserWarning, match="--base_neighbors has no effect here"):
+    with pytest.raises(UsageError, match="--base_neighbors has no effect here"):
         parse(Config, ["--base-neighbors", "2"], "")
 
 
