@@ -42,7 +42,14 @@ from decentralized.peers.pruning.pruning_request import (
 )
 from decentralized.peers.pruning.stored_prunings import plot_losses
 from decentralized.peers.pruning.team_influence import TeamInfluence
-from decentralized.peers.pruning.team_verdict import ACCURACY, PRUNED, Verdict, compare_models, describe_team_verdict
+from decentralized.peers.pruning.team_verdict import (
+    ACCURACY,
+    PRUNED,
+    Verdict,
+    check_for_fallback,
+    compare_models,
+    describe_team_verdict,
+)
 from decentralized.peers.pruning.validation_folds import (
     Validation,
     choose_validation,
@@ -50,6 +57,7 @@ from decentralized.peers.pruning.validation_folds import (
     describe_validation,
     is_hidden,
 )
+from decentralized.peers.upgrade import is_older_team
 from decentralized.pruning.rules.kept_counts import describe_true_share
 from decentralized.training.core.judge_features import check_judged_data
 from decentralized.training.labels.checked_run import has_photographs
@@ -213,14 +221,17 @@ def run_pruning(owner: OwnerRun, pruning: Pruning, requests: Mapping[int, Reques
             controls[method] = list(map(len, second_job.shards))
         elif training.worker_weights != job.config.worker_weights:
             notes.append(REWEIGHTED)
-    if trainings:  # stage 1 has shown that a file of this network gives the tested answers
-        write_model(job, owner.fleet, models[PRUNED], RunFolder(folder).model_path)
 
     # 4. Only now are the models tested.
     pool.enter(find_phase(owner, max(COMPARE, CONTROL + len(controls))))
     verdict = compare_models(job, models, counts_N, pool, notes, controls, selection.has_picked_checks)
     if trainings and (own_epochs := trainings[0].course.epochs) is not None:
         verdict = dataclasses.replace(verdict, epochs=[epochs, own_epochs])
+    if trainings and pruning.share == AUTO and not pruning.is_cleaning and not is_older_team(pool.team_format):
+        losses = check_for_fallback(job, models, validation.sizes_N[pool.post.me], pool)
+        verdict = dataclasses.replace(verdict, validation_losses=losses)
+    if verdict.has_new_model:  # stage 1 has shown that a file of this network gives the tested answers
+        write_model(job, owner.fleet, models[PRUNED], RunFolder(folder).model_path)
     write_record(folder / VERDICT, dataclasses.replace(verdict, pruning=pruning))
 
 
@@ -316,15 +327,18 @@ def publish_pruning(owner: OwnerRun, pruning: Pruning) -> list[str]:
         raise UsageError(f"{folder / VERDICT} was deleted, and the others have ended this pruning: restore it.")
     verdict = read_record(folder / VERDICT, Verdict)
     selection = read_record(folder / SELECTION, Selection)
+    if verdict.validation_losses is not None:
+        selection = dataclasses.replace(selection, removed=[])
     if pruning.method != "relabel":
         own_choice.write_removed_rows(owner.job, selection, folder / REMOVED)
     lines = describe_team_verdict(verdict, pruning)
     if verdict.has_picked_checks and not selection.has_picked_checks:
         lines.append("  these rows are another owner's, who has been warned: yours do not seem picked")
     is_trained = len(verdict.team.losses) > PRUNED
-    lines.append(f"model: {RunFolder(folder).model_path if is_trained else owner.run.stage1.model_path}")
+    lines.append(f"model: {RunFolder(folder).model_path if verdict.has_new_model else owner.run.stage1.model_path}")
     lead = dataclasses.astuple(verdict.over_stage1.accuracy) if verdict.over_stage1 else None
-    if not verdict.is_withheld and (setback := recommend_stage1(lead, ACCURACY, owner.run.stage1.model_path)):
+    setback = recommend_stage1(lead, ACCURACY, owner.run.stage1.model_path)
+    if setback and verdict.has_new_model and not verdict.is_withheld:
         lines.append(setback)
     files = {"your cleaned data": RunFolder(folder).cleaned_path, "your likeliest mistakes": folder / PICTURE}
     lines += [f"{title}: {path}" for title, path in files.items() if path.is_file()]

@@ -40,6 +40,9 @@ SETTINGS = {  # the flags, and the number of seeds
     "digits_clean": ("--train_ratio 0.5", 5),
     "digits_pairs": (PAIRS, 5),
     "digits_short": (f"{PAIRS} --epochs 10", 5),
+    "digits_shorter": (f"{PAIRS} --epochs 4", 5),
+    "digits_short_clean": ("--train_ratio 0.5 --epochs 4", 5),
+    "digits_smooth": (f"{PAIRS} --model cnn_smooth_stem", 5),
     "cifar_pairs": (f"{CIFAR} {PAIRS}", 3),
     "cifar_clean": (f"{CIFAR} --train_ratio 0.5", 3),
 }

@@ -19,7 +19,7 @@ class TeamPruning(Run):
 
     def __init__(self, folder: Path):
         pruning, self._results = read_pruning_verdict(RunFolder(folder))
-        if len(self._results.team.losses) <= PRUNED:
+        if not self._results.has_new_model:
             raise UsageError(f"this pruning has removed nothing, so its model is stage 1: open {folder.parent}.")
         super().__init__(folder / STAGE2_FOLDER, verdict="\n".join(conclude_verdict(self._results, pruning)))
         self.folder = folder

@@ -22,7 +22,7 @@ from decentralized.peers.exchange.pools import Pool
 from decentralized.peers.learning.own_results import pool_recognized, prepare_own_check
 from decentralized.peers.pruning.pruning_request import Pruning
 from decentralized.peers.pruning.team_influence import TeamInfluence
-from decentralized.peers.upgrade import list_share_notes
+from decentralized.peers.upgrade import is_older_team, list_share_notes
 from decentralized.pruning.rules import triage
 from decentralized.pruning.rules.influential import Demand, Learning, is_large
 from decentralized.pruning.rules.kept_counts import count_kept
@@ -95,15 +95,19 @@ def select_own_samples(
         notes.append(f"these classes have no validation sample, and never count as harmful: {listed(untested, most=5)}")
 
     # 2. The test says how many of this owner's samples harm and help. The method's scores say which.
+    run = prepare_own_check(stage1, model_1D, pool, others)
+    is_picked = not is_older_team(pool.team_format) and pool.count([[int(has_picked_checks(run))]])[0] > 0
+    if is_picked:  # against such samples, right labels look harmful
+        is_tested_m[:] = False
+        notes.append("no sample counts as harmful, because some owner's checked samples seem picked by hand")
     marks = influence.find_harm(is_tested_m)
-    if not influence.has_found_harm:
+    if not influence.has_found_harm and not is_picked:
         notes += harm.describe_no_harm(sum(influence.validation.sizes_N), is_tested=bool(influence.validation.folds))
         notes += describe_few_steps(job.total_steps, remedy="more --epochs in the next team file")
     if pruning.method != "if":
         marks = harm.mark_by_scores(marks, scores_m, is_tested_m)
 
     # 3. The label check adds its doubts.
-    run = prepare_own_check(stage1, model_1D, pool, others)
     if record is None:  # the caveats of a judge come with its results
         record = try_own_check(run, partial(judge_labels, has_test=False))
         notes += list_caveats(record)

@@ -28,7 +28,7 @@ def list_pruning_headlines(run: RunFolder) -> list[Headline]:
     for folder in run.list_team_prunings():
         pruning, verdict = read_pruning_verdict(folder)
         team = verdict.team
-        if len(team.accuracies) > PRUNED:
+        if verdict.has_new_model:
             note = f"of the team; the model is in {folder.path.name}"
             step = "correcting" if pruning.method == "relabel" else "pruning"
             headlines.append(Headline(f"accuracy after {step}", ACCURACY.format(team.accuracies[PRUNED]), note))

@@ -21,6 +21,7 @@ from decentralized.peers.exchange.pools import LinkedPool
 from decentralized.peers.learning.team_job import TeamJob
 from decentralized.peers.pruning.pruning_request import Pruning
 from decentralized.peers.upgrade import sums_verdict_guards
+from decentralized.pruning.stage2.fallback import ValidationSums, should_fall_back, sum_validation
 from decentralized.pruning.stage2.losing_groups import find_losing_classes, list_missed_classes
 from decentralized.training.measuring.final_result import figures_of, measure_lead
 from decentralized.training.measuring.guessing import is_guessing_classes
@@ -32,6 +33,7 @@ from decentralized.utils.stored.pruning_sentences import (
     EQUAL_STEPS,
     NOTHING_REMOVED,
     SUBJECTS,
+    describe_fallback,
     describe_losers,
     describe_missed_classes,
     describe_verdict,
@@ -92,6 +94,12 @@ class Verdict:
     epochs: list[float] | None = None  # of both stages, if stage 2 has its own length
     has_picked_checks: Annotated[bool, Key(default=False)] = False  # at any owner
     is_guessing: Annotated[bool, Key(default=False)] = False  # stage 1
+    validation_losses: list[float] | None = None  # of both stages, if they make auto hand back stage 1
+
+    @property
+    def has_new_model(self) -> bool:
+        """Return whether the result is another model than that of stage 1."""
+        return len(self.team.losses) > PRUNED and self.validation_losses is None
 
     @property
     def is_withheld(self) -> bool:
@@ -144,6 +152,18 @@ def compare_models(
     [picking_owners] = pool.count([[int(has_picked_checks)]])
     is_guessing = is_team_guessing(job, models[ALL], pool)
     return replace(verdict, has_picked_checks=bool(picking_owners), is_guessing=is_guessing)
+
+
+def check_for_fallback(job: TeamJob, models: Sequence[Tensor], size: int, pool: LinkedPool) -> list[float] | None:
+    """Return the validation losses of both stages if ``auto`` hands back stage 1. ``size``: own samples that judge."""
+    ids_v = job.val_ids[:size]
+    losses_2v, hits_2v = np.zeros((2, 0)), np.zeros((2, 0), dtype=bool)
+    if size:
+        models_2D = torch.cat([models[ALL], models[PRUNED]])
+        losses_2v = losses_of_each(job.engine, models_2D, job.samples, ids_v).cpu().numpy()
+        hits_2v = (predictions(job.engine, models_2D, job.samples, ids_v).cpu() == job.dataset.targets_n[ids_v]).numpy()
+    sums = ValidationSums(*pool.add([np.array(sum_validation(losses_2v, hits_2v), dtype=float)]).tolist())
+    return [sums.stage1_loss / sums.samples, sums.stage2_loss / sums.samples] if should_fall_back(sums) else None
 
 
 def describe_own_losses(task: Task, labels_k: np.ndarray, predicted_Mk: np.ndarray) -> list[str]:
@@ -210,7 +230,8 @@ def conclude_verdict(verdict: Verdict, pruning: Pruning) -> list[str]:
             return ["no owner's training label is called wrong, so nothing was trained"]
         return [NOTHING_REMOVED if pruning.share == AUTO else "this share removes nothing, so nothing was trained"]
     if verdict.over_stage1 is None:
-        return [f"no verdict: that needs {FEWEST_TO_COMPARE} test samples in the team"]
+        lines = [f"no verdict: that needs {FEWEST_TO_COMPARE} test samples in the team"]
+        return lines if verdict.has_new_model else [*lines, describe_fallback(losses=verdict.validation_losses)]
     subject = SUBJECTS.get(pruning.method) or f"pruning by {spell_method(pruning.method)}"
     text = str(describe_verdict(make_comparison(verdict, pruning), ACCURACY, subject, "over all owners' test samples"))
     if verdict.is_withheld:
@@ -234,6 +255,8 @@ def make_comparison(verdict: Verdict, pruning: Pruning) -> dict[str, Any]:
         "saved": {"samples": samples[: PRUNED + 1]},
         "has_picked_checks": verdict.has_picked_checks,
         "is_guessing": verdict.is_guessing,
+        "fallbacks": int(verdict.validation_losses is not None),
+        "validation_losses": verdict.validation_losses,
         **{f"over_{name}": astuple(lead.accuracy) for name, lead in leads.items() if lead},
     }
 

@@ -60,7 +60,8 @@ def test_one_owners_picked_rows_teach_nothing_and_withhold_every_verdict(tmp_pat
     assert "seem picked" in team.runs[0].label_check_path.read_text()
 
     owners = team.finish(lambda owner: prune_together(owner, Pruning("if", "0.8")))
-    assert all(PICKED in "\n".join(publish_pruning(owner, Pruning("if", "0.8"))) for owner in owners)
+    lines = ["\n".join(publish_pruning(owner, Pruning("if", "0.8"))) for owner in owners]
+    assert all(PICKED in output and "no sample counts as harmful" in output for output in lines)
 
 
 def test_random_rows_get_a_verdict(tmp_path, capsys):

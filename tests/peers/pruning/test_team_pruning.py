@@ -23,6 +23,7 @@ from decentralized.peers.exchange.pools import LinkedPool, TeamRefusal
 from decentralized.peers.exchange.post import TURN
 from decentralized.peers.learning.own_rounds import count_rounds
 from decentralized.peers.owner_pruning import prune_together, publish_pruning
+from decentralized.peers.pruning import team_verdict
 from decentralized.peers.pruning.pruning_request import Pruning
 from decentralized.peers.pruning.validation_folds import Validation, deal_own_samples
 from decentralized.pruning.rules import triage
@@ -419,3 +420,16 @@ def test_owners_that_are_killed_in_every_phase_end_with_the_same_bits(team, tmp_
     team.finish(ask(pruning), watch=kill, flags={"checkpoint_every": 2})
     assert not kills and read_results(team, pruning) == read_results(undisturbed, pruning)
     team.finish("score")  # the checkpoints of stage 2 have deleted nothing of stage 1's journal
+
+
+@pytest.mark.slow
+def test_auto_hands_back_stage_1_if_the_teams_validation_samples_say_so(team, pruned, monkeypatch):
+    seen = []
+    monkeypatch.setattr(team_verdict, "should_fall_back", lambda sums: seen.append(sums) or True)
+    lines, _ = prune(team)
+    assert len(set(seen)) == 1 and seen[0].samples == len(team.simulate().job.val_ids)
+    for run, output in zip(team.runs, lines, strict=True):
+        assert "auto keeps stage 1" in output and f"model: {run.stage1.model_path}" in output
+        assert pd.read_csv(run.path / AUTO.name / "removed.csv").empty
+        assert not RunFolder(run.path / AUTO.name).model_path.exists()
+    assert all("auto keeps" not in output for output in pruned.lines)
