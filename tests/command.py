@@ -24,7 +24,8 @@ LONGER = ("--epochs", "6", "--checkpoint_every", "2", "--eval_every", "3", "--mo
 
 def arguments(folder: Path, *flags: str, name: str = "run") -> list[str]:
     """A run of six rounds in ``folder``/``name``; ``flags`` come last, so they win."""
-    return [*SMALL, "--results_dir", str(folder), "--run_name", name, *map(str, flags)]
+    small = SMALL[:-4] + SMALL[-2:] if "ridge" in flags else SMALL  # which has no epochs
+    return [*small, "--results_dir", str(folder), "--run_name", name, *map(str, flags)]
 
 
 def train(folder: Path, *flags: str, name: str = "run") -> Path:

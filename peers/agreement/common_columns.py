@@ -176,7 +176,10 @@ def agree_on_kind(headings: Mapping[int, Heading], pool: Pool) -> Column:
             f"rename or add it (it may be empty), or {NEW_TEAM} --ignore_columns."
         )
     remedy = f"correct its cells, or {NEW_TEAM} --category_columns or --columns"
-    kind = pool.require_equal({k: one.kind for k, one in filled.items()}, f"the kind of the column {shown}", remedy)
+    kinds = {k: one.kind for k, one in filled.items()}
+    if guesses.is_code(first.name) and set(kinds.values()) == {"number", "category"}:  # some have too few codes to tell
+        return Column(first.name, "category")
+    kind = pool.require_equal(kinds, f"the kind of the column {shown}", remedy)
     has_multipliers = any(one.has_multipliers for one in filled.values())
     units = {k: one.unit for k, one in filled.items() if one.unit}
     if has_multipliers:  # an owner with nothing but K has taken it for a unit

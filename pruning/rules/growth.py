@@ -32,7 +32,7 @@ from decentralized.pruning.rules.quotas import group_samples
 from decentralized.pruning.rules.request import Request, count_kept_by_worker
 from decentralized.training.labels.pruning_doubts import find_contradicted
 from decentralized.training.labels.record_store import load_record, name_judge_suffix
-from decentralized.training.protocols import load_protocol
+from decentralized.training.protocols import count_epochs, load_protocol
 from decentralized.training.scoring.stage1 import Stage1
 from decentralized.utils.digest import digest_json, digest_tensors
 from decentralized.utils.process.progress import Progress, bar, say, say_once
@@ -168,7 +168,7 @@ def train_briefly(stage1: Stage1, kept_ids: np.ndarray, rounds: int, progress: P
     """Train on these samples in memory, with the schedule of stage 1 compressed to so many rounds. Return the models
     [N, D] of the workers."""
     config = stage1.job.config
-    scale = rounds / stage1.run.rounds
+    scale = count_epochs(stage1.job, load_protocol(config), rounds) / stage1.run.epochs
     short_config = dataclasses.replace(
         stage1.config,
         epochs=config.epochs * scale,

@@ -89,7 +89,8 @@ def make_module() -> nn.Module:
 
 def train(results, model=Net, data=(X, y), **flags) -> dl.Run:
     model = make_module() if model is make_module else model
-    return dl.train(data, model, results_dir=results, **{"workers": 2, "epochs": 2, "quiet": True, **flags})
+    length = {} if flags.get("protocol") == "ridge" else {"epochs": 2}
+    return dl.train(data, model, results_dir=results, **{"workers": 2, "quiet": True, **length, **flags})
 
 
 def make_older(run: dl.Run) -> None:

@@ -112,8 +112,8 @@ def test_errors_name_keywords(flags, message, tmp_path):
 @pytest.mark.slow
 @pytest.mark.filterwarnings("ignore:the model always gives")
 def test_a_program_can_record_and_filter_warnings(tmp_path, capsys):
-    expected = "prox has no effect here: it needs protocol fedprox"
-    flags = {"prox": 0.5, "workers": 2, "results_dir": tmp_path, **QUICK}
+    expected = "ledger_every has no effect here: it needs ledger"
+    flags = {"ledger_every": 5, "workers": 2, "results_dir": tmp_path, **QUICK}
     shown = warnings.showwarning, warnings.formatwarning
     with warnings.catch_warnings(record=True) as recorded:
         warnings.filterwarnings("default", r"only \d+ validation")  # which the other tests of this folder ignore

@@ -115,6 +115,7 @@ def test_nothing_is_paid_by_outdated_scores(stored):
 @pytest.mark.slow
 def test_a_stored_pruning_stays_until_it_is_overwritten(stored, capsys):
     words = f"--stage1_dir {stored} --train_ratio 0.6 --prune_scope global --no-plots --quiet".split()
+    words += ["--pruning_algorithm", "cascade"]
     pruned = stored / "stage2_cascade_0.6"
     before = read_files(pruned)
     assert "replace it with --overwrite" in refused(capsys, main_pruned.main([*words, "--resume", "--no-control"]))

@@ -313,5 +313,5 @@ def test_the_commands_of_its_page_are_understood():
 
 
 def test_a_flag_that_episodes_have_no_use_for_is_said():
-    with pytest.warns(UserWarning, match="--epochs has no effect here: --max_hops limits an episode"):
+    with pytest.raises(UsageError, match="--epochs has no effect here: --max_hops limits an episode"):
         parse(WalkConfig, ["--epochs", "3"], "")

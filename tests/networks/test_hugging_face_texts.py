@@ -87,7 +87,7 @@ def test_a_classifier_gives_what_transformers_gives(encoder):
 def test_texts_are_classified_with_the_tokenizer_of_the_network(encoder, reviews, tmp_path):
     words = ["--model", f"hf:{encoder}", "--dataset_path", str(reviews), "--num_workers", "2", "--partition", "iid"]
     words += ["--context", "8", "--results_dir", str(tmp_path), "--run_name", "a", "--quiet", "--no-plots"]
-    assert main.main([*words, "--epochs", "15", "--lr", "0.005"]) == 0
+    assert main.main([*words, "--epochs", "15", "--lr", "0.005", "--eps", "1e-8"]) == 0
     run = dl.open(tmp_path / "a")
     assert run.config["trainable"] == "lora" and run.config["tokenizer"] == f"hf:{encoder}"
     assert run.summary["test_accuracy"] > 0.9
@@ -129,7 +129,7 @@ def test_lora_begins_as_the_network_and_trains_matrices_of_a_low_rank():
 @pytest.mark.slow
 def test_what_lora_cannot_do_is_one_line(tmp_path, capsys, encoder, reviews):
     words = ["--results_dir", str(tmp_path), "--no-plots", "--quiet", "--max_train", "50", "--num_workers", "2"]
-    convolutions = [*words, "--model", "resnet18", "--trainable", "lora"]
+    convolutions = [*words, "--model", "resnet18", "--trainable", "lora", "--no-pretrained"]
     assert "--trainable head" in refused(capsys, main.main(convolutions))
     with (reviews / "reviews.csv").open("a") as file:
         file.write(f"\n{'the film was good and ' * 10},great")

@@ -30,7 +30,9 @@ def test_the_layers_stay_and_all_learn_from_the_first_step(name):
 
 
 @pytest.mark.filterwarnings("ignore:--weights", "ignore:--trainable")
-@pytest.mark.parametrize("flags", ["", "--pretrained", "--smooth_layers", "--weights part.pt", "--trainable head"])
+@pytest.mark.parametrize("flags", [
+    "", "--pretrained", "--smooth_layers", "--weights part.pt", "--trainable head --no-pretrained",
+])  # fmt: skip
 def test_only_a_training_from_scratch_gets_these_weights(flags, publish, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     if flags == "--pretrained":

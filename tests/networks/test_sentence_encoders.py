@@ -58,7 +58,7 @@ def words(tmp_path, tmp_path_factory):
 
 
 def find_context(folder):
-    return choose_defaults(Config, {"dataset_name": "text", "model": f"hf:{folder}"}).get("context")
+    return choose_defaults(Config, {"dataset_name": "text", "model": f"hf:{folder}"})["context"]
 
 
 # ---- files that cannot be fetched -----------------------------------------------------------------------------------
@@ -160,7 +160,7 @@ def test_an_encoder_that_was_saved_without_its_decoder_embeds_texts(tmp_path, pu
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("name", "encoder_length", "tokenizer_length", "context"), [
-    ("bert", 128, 512, 126), ("bert", None, 384, 382), ("bert", None, 600, 510), ("bert", None, 10**30, None),
+    ("bert", 128, 512, 126), ("bert", None, 384, 382), ("bert", None, 600, 510), ("bert", None, 10**30, 256),
     ("qwen3", 32768, None, 512),
 ])  # fmt: skip
 def test_the_stated_length_is_the_default(tmp_path, publish, name, encoder_length, tokenizer_length, context):
@@ -169,7 +169,7 @@ def test_the_stated_length_is_the_default(tmp_path, publish, name, encoder_lengt
     write_json(tmp_path / "tokenizer_config.json", {"model_max_length": tokenizer_length})
     assert find_context(tmp_path) == context
     (tmp_path / "modules.json").unlink()
-    assert find_context(tmp_path) is None
+    assert find_context(tmp_path) == Config.context
 
 
 @pytest.mark.slow

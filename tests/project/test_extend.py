@@ -236,8 +236,9 @@ def test_a_flag_says_itself_what_it_takes_and_when_it_counts(extended):
     refused = started(extended, "main.py", "--toy", "0")
     assert refused.returncode == 2 and "--toy is 0.0: it must be greater than 0" in refused.stderr
     short = ("--model", "mlp", "--max_rounds", "1", "--no-plots", "--quiet", "--run_name", "flag")
-    done = started(extended, "main.py", "--toy", "2", *short)
-    assert done.returncode == 0 and "--toy has no effect here: it needs --protocol toy" in done.stderr
+    idle = started(extended, "main.py", "--toy", "2", *short)
+    assert idle.returncode == 2 and "--toy has no effect here: it needs --protocol toy" in idle.stderr
+    assert started(extended, "main.py", "--toy", "2", "--protocol", "toy", *short).returncode == 0
     record = json.loads((extended / "results" / "flag" / "stage1" / "config.json").read_text())
     assert record["config"]["toy"] == 2
 

@@ -16,7 +16,7 @@ from tests.command import SMALL
 
 WORK = {  # in reading order, with functions that the experiment must call
     "main.py": "main report",
-    "utils/args.py": "choose_defaults",
+    "utils/args.py": "check",
     "data/dataset_loader.py": "load_dataset",
     "utils/dirichlet.py": "dirichlet_partition",
     "workers/worker_vision.py": "step train_chunk mix consensus",

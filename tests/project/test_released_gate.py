@@ -30,7 +30,7 @@ RUNS = [path.parents[1].relative_to(STORED).as_posix() for path in sorted(STORED
 OTHER_DATA = [
     "4877c18/pictures", "4877c18/series", "4877c18/sound", "974456b/pictures", "974456b/sound", "974456b/text",
     "23af286/pictures", "23af286/sound", "23af286/text", "f8c450e/table", "5cf48c2/hub", "5cf48c2/table",
-    "5c3ca8e/hub", "5c3ca8e/table",
+    "5c3ca8e/hub", "5c3ca8e/table", "28be60f/export",
 ]  # fmt: skip
 REFUSED = {
     "d28febd/digits": "has not recorded its data",

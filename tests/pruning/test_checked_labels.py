@@ -229,7 +229,8 @@ def test_memorized_random_mistakes_are_found_at_least_as_well_as_without_checks(
 @pytest.mark.slow
 @pytest.mark.parametrize("flags", ["--seeds 3 --plots", "--model_B linear", "--protocol ridge", "--protocol local"])
 def test_other_runs_are_corrected_too(tmp_path, capsys, flags):
-    confused = "--flip_labels 0.2 --flip_kind pairs --max_train 900 --epochs 8 --checked_labels val".split()
+    confused = "--flip_labels 0.2 --flip_kind pairs --max_train 900 --checked_labels val".split()
+    confused += [] if "ridge" in flags else ["--epochs", "8"]
     assert main_pruned.main(arguments(tmp_path, *confused, *RELABEL, *flags.split())) == 0
     printed, record = capsys.readouterr(), load(tmp_path / "run/comparison.json")
     if flags == "--protocol local":

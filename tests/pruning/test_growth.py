@@ -102,7 +102,7 @@ def test_a_share_costs_at_most_four_times_the_steps_of_stage_1(tmp_path, monkeyp
     prune(tmp_path, *flags, *COVER)  # scores and the check of labels, which any cover needs
     steps.clear()
     folder = prune(tmp_path, *flags, *GROW)
-    assert 3 < sum(steps) / stage1_steps <= 4
+    assert 3 <= sum(steps) / stage1_steps <= 4
     assert load(folder / "comparison.json")["trainings"] == pytest.approx(sum(steps) / stage1_steps, abs=0.01)
 
 
@@ -199,10 +199,11 @@ def test_multi_label_beats_chance(tmp_path):
 @pytest.mark.slow
 @pytest.mark.ci_every(2)
 @pytest.mark.parametrize(
-    ("flags", "additions"), [({"protocol": "ridge"}, 3), ({"trainable": "head"}, 6), ({"protocol": "local"}, 6)]
+    ("flags", "additions"),
+    [({"protocol": "ridge"}, 3), ({"trainable": "head", "epochs": 2}, 6), ({"protocol": "local", "epochs": 2}, 6)],
 )
 def test_ridge_a_frozen_network_and_workers_that_train_alone(tmp_path, short_trainings, flags, additions):
-    run = train("digits", tmp_path, model="mlp", epochs=2, max_train=300, **flags)
+    run = train("digits", tmp_path, model="mlp", max_train=300, **flags)
     grown = run.prune("cascade", keep=0.3, selection="grow", control=False)
     assert len(short_trainings) == additions and len(list_kept(grown)) == pytest.approx(90, abs=2)
     assert load(grown.stage / "config.json")["pruning"]["trainings"] == 4

@@ -15,7 +15,8 @@ pytestmark = pytest.mark.filterwarnings("ignore")
 
 
 def list_smallest_shards(folder):
-    return [min(map(len, read_partition(stage))) for stage in folder.glob("stage2_*")]
+    pruned = [stage for stage in folder.glob("stage2_*") if "noprune" not in stage.name]
+    return [min(map(len, read_partition(stage))) for stage in pruned]
 
 
 @pytest.mark.fast_cases(1)

@@ -155,6 +155,6 @@ def test_bars_differ_and_the_record_has_the_doubt(tmp_path, capsys, monkeypatch)
     monkeypatch.setattr(LogBar, "__init__", lambda bar, **given: names.append(given["desc"]) or begin(bar, **given))
     run = prune(tmp_path, "--model", "cnn", "--pruning_algorithm", "if", "--plots", "--no-quiet")
     trainings = [name for name in names if "gossip" in name]
-    assert len(set(trainings)) == len(trainings) == 5
+    assert len(set(trainings)) == len(trainings) == 3
     assert "ReLU" in load(run / "node_view_if.json")["doubt"]
     assert export.main([run, tmp_path / "model.onnx"]) == 0 and "using stage 1" in capsys.readouterr().err

@@ -55,5 +55,5 @@ def test_a_small_network_chooses_for_a_pretrained_one(tmp_path, publish, capsys)
         assert set(kept) < set(shard) and len(kept) == round(0.6 * len(shard))
     replay = ["--config", str(first / "config.json"), "--results_dir", str(tmp_path), "--no-plots"]
     assert main_pruned.main(replay) == 0 and "have changed" not in capsys.readouterr().err
-    assert parse(PruningConfig, [*replay, "--lr", "0.3"], "").changes_for_model_b["lr"] == 0.3
+    assert "lr" not in parse(PruningConfig, [*replay, "--lr", "0.3"], "").changes_for_model_b
     assert parse(PruningConfig, [*replay, "--model_B", "resnet50"], "").changes_for_model_b["pretrained"]

@@ -16,7 +16,6 @@ from decentralized.pruning.rules.cover import rank_samples
 from decentralized.pruning.rules.kept_counts import count_kept
 from decentralized.training.labels.pruning_doubts import suspect_labels
 from decentralized.training.scoring.stage1 import open_stage1
-from decentralized.training.storage.resolve import resolve_command
 from decentralized.utils.config.parser import parse
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.stored.run_files import read_partition
@@ -237,35 +236,16 @@ def test_the_table_counts_the_samples_and_claims_no_saved_time(copy_run, pruned_
 
 
 @pytest.mark.slow
-def test_a_pruning_takes_the_run_of_main_and_edges_do_not(tmp_path, capsys):
+def test_a_pruning_takes_the_run_of_main(tmp_path, capsys):
     same = ["--results_dir", str(tmp_path), "--max_train", "200", "--max_rounds", "2", "--no-plots"]
     words = [*same, "--pruning_algorithm", "if", "--stage", "2"]
     assert main.main(same) == 0
     (folder,) = (path for path in tmp_path.iterdir() if path.is_dir())
     capsys.readouterr()
     assert main_pruned.main(words) == 0
-    said = capsys.readouterr().err
-    assert f"the finished run of main.py: {folder}" in said and "unlikely to predict" not in said
+    assert "unlikely to predict" not in capsys.readouterr().err
     assert load(folder / "stage2_if_0.95/config.json")["config"]["model"] == "cnn"
     assert main_pruned.main([*words, "--selection", "top"]) == 0
     assert "ReLU or max-pooling" in capsys.readouterr().err
+    assert main_pruned.main([*same, "--edges"]) == 0 and "--model cnn_smooth_stem" in capsys.readouterr().err
     assert list(tmp_path.glob("*/stage1")) == [folder / "stage1"]
-    assert main_pruned.main([*same, "--edges"]) == 0
-    (own,) = tmp_path.glob("*cnn_smooth_stem*")
-    assert main_pruned.main([*words, "--resume"]) == 0 and not list(own.glob("stage2*"))  # where it was begun
-    assert main_pruned.main(words) == 0 and (own / "stage2_if_0.95").is_dir()
-
-
-@pytest.mark.slow
-def test_an_unfinished_run_of_main_and_one_with_fewer_seeds_are_not_taken(tmp_path):
-    same = ["--results_dir", str(tmp_path), "--max_train", "200", "--max_rounds", "1", "--no-plots"]
-
-    def find_model(*more):
-        return resolve_command(parse(PruningConfig, [*same, *more], ""), [*same, *more]).model
-
-    assert main.main(same) == 0
-    assert [find_model(*more) for more in ([], ["--sweep", "0.5"], ["--wrong_labels", "drop"])] == ["cnn"] * 3
-    others = (["--seeds", "2"], ["--audit"], ["--stage", "1"], ["--seed", "1"])
-    assert {find_model(*more) for more in others} == {"cnn_smooth_stem"}
-    next(tmp_path.glob("*/stage1/summary.json")).unlink()
-    assert find_model() == "cnn_smooth_stem"

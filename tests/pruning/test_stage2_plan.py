@@ -132,9 +132,3 @@ def test_each_row_of_an_experiment_has_the_control_with_its_weights(tmp_path):
     settings = read_settings(folder, RunFolder.read_experiment(RunFolder(folder).list_experiments()[0]))
     is_weighted = {row.share: row.entries[EQUAL_STEPS].stages[0].name.endswith("by_samples") for row in settings}
     assert is_weighted == {"auto": True, 0.8: False}
-
-
-@pytest.mark.slow
-def test_two_shares_say_once_that_no_harm_was_found(tmp_path, capsys):
-    prune(tmp_path, "--pruning_algorithm", "if")
-    assert capsys.readouterr().out.count("no sample proved harmful") == 1

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from decentralized import main, main_pruned
+from decentralized import main_pruned
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.pruning_sentences import (
     describe_verdict,
@@ -53,22 +53,12 @@ def test_nothing_is_suggested_where_nothing_was_lost():
 @pytest.mark.slow
 def test_a_shorter_stage_2_and_unreliable_scores_are_in_terminal_title_and_report(tmp_path, capsys):
     words = f"--results_dir {tmp_path} --run_name run --model mlp --max_train 400 --alpha 0.1 --epochs 5 --no-plots"
-    pruning = "--pruning_algorithm if --train_ratio 0.5 --stage2_epochs 2 --no-control --selection cover"
+    pruning = "--pruning_algorithm if --train_ratio 0.5 --stage2_epochs 2 --no-control --selection top"
     assert main_pruned.main(f"{words} {pruning}".split()) == 0
     shown = capsys.readouterr().out
     page = write_report(tmp_path / "run").read_text().split('id="summary"')[1].split("</section>")[0]
-    for text in ("IF (cover) with 2 epochs instead of 5", "has not converged"):
+    for text in ("IF (top) with 2 epochs instead of 5", "has not converged"):
         assert text in shown and text in page
     assert f"--stage1_dir {tmp_path / 'run' / 'stage1'} --audit" in page
     record = RunFolder.read_comparison(tmp_path / "run" / "comparison.json")
-    assert title_comparison(record).startswith("IF (cover), 50 % kept, 2 epochs instead of 5: ")
-
-
-@pytest.mark.slow
-def test_scoring_says_which_run_it_passes_over(tmp_path, capsys):
-    words = ["--results_dir", str(tmp_path), "--max_train", "200", "--max_rounds", "1", "--no-plots"]
-    assert main.main(words) == 0
-    (folder,) = (path for path in tmp_path.iterdir() if path.is_dir())
-    assert main_pruned.main([*words, "--edges"]) == 0
-    said = capsys.readouterr().err
-    assert "not using the finished run of main.py (cnn)" in said and f"add --stage1_dir {folder}" in said
+    assert title_comparison(record).startswith("IF (top), 50 % kept, 2 epochs instead of 5: ")

@@ -91,7 +91,7 @@ def test_patience_ends_as_max_rounds_at_the_best_round(flags, tmp_path):
     found, rows = summary(run_dir), read_rows(run_dir)
     assert found["averaged_after"] == [found["rounds"]] and found["rounds"] < found["rounds_trained"]
     assert found["consensus_distance"] < 1e-5 and len(set(found["worker_test_accuracy"])) == 1
-    cut = train(tmp_path, *flags, "--patience", 0, "--max_rounds", found["rounds"], name="cut")
+    cut = train(tmp_path, *flags, "--patience", 0, "--min_delta", 0, "--max_rounds", found["rounds"], name="cut")
     assert torch.equal(rows, read_rows(cut))
     job = open_stage1(parse(PruningConfig, ["--stage1_dir", str(run_dir)], "")).job
     again = train_replicas(job, found["rounds"], job.sample_weights_n[None]).rows_RD

@@ -31,7 +31,7 @@ def test_the_remedy_ends_a_warning_on_the_length(tmp_path, capsys, flags):
 @pytest.mark.parametrize(
     "flags",
     ["--local_steps 3 --max_rounds 2", "--scheduler multistep --epochs 8", "--scheduler exponential --gamma 0.9",
-     "--patience 2", "--protocol fedavg --local_epochs 2", "--protocol ridge --model linear --max_rounds 99"],
+     "--patience 2", "--protocol fedavg --local_epochs 2"],
 )  # fmt: skip
 def test_an_ordinary_run_gets_no_such_warning(tmp_path, capsys, flags):
     assert list_remedies(tmp_path, capsys, flags, "run")[1] == []

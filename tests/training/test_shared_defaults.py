@@ -83,4 +83,5 @@ def test_the_cells_share_the_formula_of_dice(tmp_path):
     assert main_pruned.main(f"{line} --cluster local:1 --results_dir {tmp_path}") == 0
     [path] = tmp_path.glob("*/scores.csv")
     with path.open(encoding="utf-8-sig") as file:
-        assert {row["formula_dice"] for row in csv.DictReader(file)} == {"published"}
+        formulas = {cell for row in csv.DictReader(file) for name, cell in row.items() if name.startswith("formula")}
+    assert formulas - {""} == {"published"}

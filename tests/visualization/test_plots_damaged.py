@@ -153,6 +153,7 @@ def test_metrics_may_be_torn_but_not_broken(folder):
     path.write_bytes(intact + b'{"round": 9')  # by a kill
     assert not refusal(DRAWN_BY["stage1/metrics.jsonl"], folder)
     path.write_bytes(b"")
+    write_json(folder / "stage1" / "summary.json", {"test_accuracy": 0.9, "test_loss": 0.4, "rounds": 4})
     assert "it ends at round 0" in refusal(DRAWN_BY["stage1/metrics.jsonl"], folder)
     path.write_bytes(b"{}\n" + intact)
     assert f"{path} is damaged (line 1" in refusal(DRAWN_BY["stage1/metrics.jsonl"], folder)

@@ -97,7 +97,12 @@ def introduce_pruning(config: PruningConfig, job: Job) -> None:
         return None if is_measured else doubt_flags(config, job, steps, method)
 
     warn_of_flags(config, job, pruning, doubt, plan_explainer(config, job) if config.explain else None)
-    if is_measured or config.edges or (config.prunes_by == EXACT_METHOD and not pruning):
+    advise_on_network(config, job, pruning)
+
+
+def advise_on_network(config: PruningConfig, job: Job, ranking_methods: set[str]) -> None:
+    """Name a smooth network if the command uses ``cascade``, and no warning does so."""
+    if config.audit or config.smoothness or config.edges or (config.prunes_by == EXACT_METHOD and not ranking_methods):
         suggest_smooth_network(job)
 
 
@@ -112,6 +117,7 @@ def warn_of_unreliable_scores(stage1: Stage1) -> None:
     pruning = list_ranking_methods(stage1.config, stage1.selection)
     explainer = find_explainer(stage1) if stage1.config.explain else None
     warn_of_flags(stage1.config, stage1.job, pruning, lambda method: find_doubt(stage1, method), explainer)
+    advise_on_network(stage1.config, stage1.job, pruning)
     accuracy = stage1.summary.get("test_accuracy")
     if pruning and accuracy is not None and accuracy < WEAK:
         warnings.warn(

@@ -42,6 +42,7 @@ IN_EPOCHS = When(
 KEEPS = When(lambda c: has_flags_of(c, *SERVERS, "fedasync"), "it needs --protocol fedavg, fedprox or fedasync")
 MOMENTUM = When(lambda c: c.momentum > 0 or c.optimizer not in ("sgd", "nesterov"), "--momentum is 0")
 FINETUNED = When(lambda c: c.finetune > 0, "it needs --finetune EPOCHS")
+HAS_LINKS = When(lambda c: SENDS.counts(c) or c.stages > 1, SENDS.needs)
 CHOCO = only("protocol", "choco")
 DILOCO = only("protocol", "diloco")
 ASYNC = only("protocol", "fedasync")
@@ -286,10 +287,10 @@ class ClockFlags:
         10.0, help="simulated duration of one training step for a worker of speed 1, in milliseconds", check=POSITIVE,
     )
     latency_ms: float = flag(
-        0.0, help="simulated latency of a message, in milliseconds", check=NOT_NEGATIVE, when=SENDS,
+        0.0, help="simulated latency of a message, in milliseconds", check=NOT_NEGATIVE, when=HAS_LINKS,
     )
     bandwidth_mbps: float | None = flag(
-        None, help="simulated bandwidth of a link, in Mbit/s (default: unlimited)", check=POSITIVE, when=SENDS,
+        None, help="simulated bandwidth of a link, in Mbit/s (default: unlimited)", check=POSITIVE, when=HAS_LINKS,
     )
 
 

@@ -57,6 +57,8 @@ def upgrade_settings(stored: Mapping[str, Any], run_format: int) -> Json:
     settings = {name: value for name, value in stored.items() if name not in ("rules", "tensorboard", "model_A")}
     if stored.get("model_A") and not stored.get("keep_samples"):  # a stage 2 has its own network under "model"
         settings["model"] = stored["model_A"]
+    if stored.get("dataset_name") == "audiofolder":
+        settings.setdefault("sample_rate", 8000)  # which now follows the files
     if stored.get("tensorboard"):
         settings["log"] = list(dict.fromkeys([*stored.get("log", ()), "tensorboard"]))
     for name in ("model", "model_B"):

@@ -287,7 +287,7 @@ def test_a_picture_network_sees_the_spectrogram(folder):
 @pytest.mark.slow
 @pytest.mark.parametrize("settings", ["--model cnn --augment mask", "--model lstm_mean --augment noise --lr 0.3"])
 def test_tones_are_learned(folder, tmp_path, settings):
-    few = "--num_workers 2 --min_shard 2 --batch_size 4 --epochs 20 --partition iid --val_fraction 0.2 --engine threads"
+    few = "--num_workers 2 --batch_size 4 --epochs 20 --partition iid --val_fraction 0.2 --engine threads"
     run = train(tmp_path, "--dataset_name", "audiofolder", "--dataset_path", folder, *few.split(), *settings.split())
     assert summary(run)["test_accuracy"] == 1.0
     assert (run / "sources.txt").read_text().splitlines()[0] == "train/high/0.wav"

@@ -176,7 +176,7 @@ def test_files_stand_alone_and_say_nothing_of_this_machine(exported):
 def test_the_description_of_a_table_lies_beside_its_model(tmp_path):
     table = pd.DataFrame({"fee": np.resize(["1,5 €", "?", "20 €"], 60), "sex": np.resize(["F", "m"], 60)})
     flags = dict(workers=2, epochs=2, partition="iid", quiet=True, results_dir=tmp_path)
-    run = dl.train((table, np.arange(60) % 2), **flags)
+    run = dl.train((table, np.arange(60) // 30), **flags)
     session = open_session(run.export(tmp_path / "model.onnx"))
     notes = json.loads((tmp_path / "model.columns.json").read_text())
     assert notes["features"] == ["fee", "fee is missing", "sex = f", "sex = m"]

@@ -180,7 +180,7 @@ def test_a_copy_does_not_vouch_for_its_twin_in_ridge(noise, tmp_path):
 @pytest.mark.slow
 def test_ridge_leaves_a_picture_out_with_all_its_copies(tmp_path):
     """So many copies have too little leverage each to be found by their features."""
-    places = np.r_[:300, [5] * 40]
+    places = np.r_[:900, [5] * 40]
     data = DIGITS.images[places, None].astype("uint8"), DIGITS.target[places]
     run = fit(tmp_path, data, protocol="ridge")
     job = open_run(run.stage).job
@@ -188,7 +188,7 @@ def test_ridge_leaves_a_picture_out_with_all_its_copies(tmp_path):
     features_mF, labels_m = (torch.cat(parts) for parts in zip(*plain, strict=True))
     is_copy_m = torch.from_numpy(model_outputs.read_copy_groups(job, is_exact=True) >= 0)
     assert is_copy_m.sum() == 41
-    features_mF, weight_m = merge_frames(job, torch.ones(340).double())
+    features_mF, weight_m = merge_frames(job, torch.ones(940).double())
     assert weight_m[is_copy_m].sum() == pytest.approx(1)  # the copies count like one picture
     features_mF, targets_mC = features_mF.double(), torch.eye(10)[labels_m].double()
 

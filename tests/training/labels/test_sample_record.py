@@ -107,7 +107,8 @@ def test_the_stored_record_is_the_computed_one_and_a_damaged_one_is_replaced(run
 
 @pytest.mark.slow
 def test_test_labels_change_no_margin_of_a_ridge_regression(run_command):
-    run_command(f"{PLAIN} --protocol ridge --epochs 1 --stage 1")
+    words = f"{PLAIN} --model linear --num_workers 2 --protocol ridge --stage 1 --results_dir . --run_name run"
+    assert main_pruned.main(f"{words} --quiet --no-plots") == 0
     run = open_run("run")
     np.testing.assert_equal(load_record(run).margin_n, check_labels(run, has_test=False).margin_n)
 

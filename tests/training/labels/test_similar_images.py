@@ -92,9 +92,10 @@ def test_the_rows_of_a_named_group_are_left_out_together(tmp_path):
     table = pd.DataFrame(rows).add_prefix("x").rename(columns={"x48": "person"})
     true = table.person % 3
     table.assign(label=(true + (table.person % 5 == 0)) % 3).to_csv(tmp_path / "visits.csv", index=False)
-    flags = "--dataset_path", tmp_path / "visits.csv", "--model", "linear", "--protocol", "ridge"
-    named = train(tmp_path, *flags, "--group_column", "person", name="named")
-    unnamed = train(tmp_path, *flags, "--ignore_columns", "person", name="unnamed")
+    flags = "--model", "linear", "--protocol", "ridge"
+    named = train(tmp_path, *flags, "--dataset_path", tmp_path / "visits.csv", "--group_column", "person", name="named")
+    pd.read_csv(tmp_path / "visits.csv").drop(columns="person").to_csv(tmp_path / "unnamed.csv", index=False)
+    unnamed = train(tmp_path, *flags, "--dataset_path", tmp_path / "unnamed.csv", name="unnamed")
     suspects = [dl.open(run.parent).check_labels().attrs["suspects"] for run in (named, unnamed)]
     assert suspects[0] == 60 and suspects[1] < 30
 

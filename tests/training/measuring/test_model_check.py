@@ -99,7 +99,7 @@ def test_every_way_of_training_is_checked(tmp_path, checked, flags):
 def test_every_family_of_networks_is_checked(tmp_path, checked, name, monkeypatch):
     shrink_networks(monkeypatch)
     if name.startswith(("transformer", "gpt")):
-        train_on_files(tmp_path, store.text, "--model", name, "--partition", "iid", "--max_rounds", 2)
+        train_on_files(tmp_path, store.text, "--model", name, "--partition", "dirichlet", "--max_rounds", 2)
     elif name.startswith(("lstm", "gru")):
         train_on_files(tmp_path, store.series, "--model", name, "--max_rounds", 2)
     elif name in ("mlp_table", "mlp_wide"):

@@ -82,7 +82,7 @@ PLAIN = {name: settings for name, settings in (CASES | LOSSY).items() if name no
 @pytest.mark.parametrize("name", PLAIN)
 @pytest.mark.filterwarnings("ignore:--protocol d2 adjusts the weights")
 def test_it_is_its_papers_loop(name, directed):
-    job = job_of(PLAIN[name], directed, epochs=7)
+    job = job_of(PLAIN[name], directed, epochs=9 if name == "diloco" else 7)  # whole rounds
     total = load_protocol(job.config.protocol).rounds(job)
     rounds = min(10, total)
     fleet, _ = trained(job, rounds)

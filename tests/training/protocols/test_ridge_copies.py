@@ -112,8 +112,8 @@ def test_real_owners_may_hold_the_same_samples(tmp_path):
     """No owner can see these copies: each has only its own rows and the sums of all."""
     features_nF, labels_n = draw_classes(56)
     table = pd.DataFrame(features_nF[:, :20].round(3)).add_prefix("x").assign(label=[f"kind{c}" for c in labels_n])
-    shares = [table[:25], table[15:40], table[30:]]
-    team = SmallTeam(tmp_path, shares, "--model mlp --protocol ridge")
+    shares = [table[:40], table[8:48], table[16:]]
+    team = SmallTeam(tmp_path, shares, "--model linear --protocol ridge")
     owners, simulated = team.finish("train", "score"), team.simulate()
     assert all(torch.equal(owner.fleet.rows_RD[0], simulated.fleet.rows_RD[0]) for owner in owners)
     assert np.array_equal(team.read_scores(), simulated.scores_n[simulated.job.train_ids].numpy())

@@ -110,10 +110,10 @@ def test_all_commands_agree_on_the_formula_until_the_run_gets_longer(tmp_path, c
 
 
 @pytest.mark.slow
-def test_an_experiment_has_a_column_for_each_formula(tmp_path, capsys):
+def test_the_cells_of_an_experiment_have_one_formula(tmp_path, capsys):
     prune(tmp_path, *PRUNED, "--lr", "0.05", "0.3")
     [head] = [line for line in capsys.readouterr().out.splitlines() if line.startswith("setting")]
-    assert "published DICE" in head and "centred DICE" in head
+    assert "published DICE" in head and "centred DICE" not in head
 
 
 @pytest.mark.fast_cases(1)

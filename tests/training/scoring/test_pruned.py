@@ -150,8 +150,6 @@ def test_model_a_scores_and_model_b_is_stage_2(tmp_path):
         "mlp_smooth",
         "--model_B",
         "mlp",
-        "--model",
-        "cnn",
         "--pruning_algorithm",
         "dice",
     )

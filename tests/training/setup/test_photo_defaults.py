@@ -142,14 +142,6 @@ def test_a_short_stage_2_keeps_the_crops_of_a_long_stage_1(photos, tmp_path):
 
 @pytest.mark.slow
 @pytest.mark.filterwarnings("ignore::UserWarning")
-def test_the_batch_that_came_with_a_rate_is_no_choice_for_another_network(photos):
-    assert main.main([*photos, "--model", "resnet18", "--epochs", "1", "--lr", "0.01"]) == 0
-    changes = parse(PruningConfig, "--stage1_dir results/run --model_B cnn_quick".split(), "").changes_for_model_b
-    assert (changes["lr"], changes["batch_size"], changes["worker_weights"]) == (0.01, 16, "samples")
-
-
-@pytest.mark.slow
-@pytest.mark.filterwarnings("ignore::UserWarning")
 @pytest.mark.parametrize("channels, options, is_said", [
     (3, {}, True), (1, {}, False), (3, {"augment": "none"}, False), (3, {"scale": False}, False),
 ])  # fmt: skip

@@ -347,7 +347,7 @@ def test_damaged_retrainings_are_made_again(tmp_path, damage, capsys):
 @pytest.mark.slow
 def test_an_audit_of_tiny_shards(tmp_path):
     """A removed group may leave a worker with nothing: then no group is really removed, and the audit says so."""
-    words = ("--max_train", "40", "--num_workers", "20", "--min_shard", "0", "--partition", "iid", "--batch_size", "2")
+    words = ("--max_train", "40", "--num_workers", "20", "--partition", "iid", "--batch_size", "2")
     run = prune(tmp_path, *words, "--audit", "--audit_groups", "3", "--audit_fraction", "0.7", "--methods", "random")
     assert command.load(run / "audit.json")["masked_vs_removed"] is None
 

@@ -179,7 +179,8 @@ RESUMED = [
 @pytest.mark.slow
 @pytest.mark.parametrize("flags", RESUMED, ids=lambda flags: " ".join(flags[:2]))
 def test_other_runs_resume_too(tmp_path, flags):
-    flags = (*LONGER, *flags)
+    has_graph = not {"fedavg", "fedasync", "chained", "local", "diloco", "scaffold", "fedprox"} & set(flags)
+    flags = (*(LONGER if has_graph else LONGER[:-2]), *flags)
     whole = train(tmp_path, *flags, name="whole")
     rounds = summary(whole)["rounds"]
     with pytest.MonkeyPatch.context() as patch, pytest.raises(Killed):

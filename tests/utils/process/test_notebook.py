@@ -85,7 +85,7 @@ def notebook(tmp_path) -> Iterator[Notebook]:
 @pytest.mark.slow
 def test_a_kernel_trains_and_goes_on_as_it_was(notebook, tmp_path):
     before = notebook.run(STATE + TORCH).out
-    done = notebook.run(f"%run main.py {FLAGS} --run_name run --deterministic --beta2 0.9")
+    done = notebook.run(f"%run main.py {FLAGS} --run_name run --deterministic --ledger_every 5")
     assert done.out.startswith("test accuracy") and not done.errors
     assert "warning: " in done.err  # of a flag that does nothing
     assert notebook.run(STATE + TORCH).out == before
@@ -102,7 +102,7 @@ def test_a_kernel_trains_and_goes_on_as_it_was(notebook, tmp_path):
     # without words it takes the defaults, not what the kernel was started with
     for cell, kind in (("main()", Config), ("import main_pruned; main_pruned.main()", PruningConfig)):
         folder = Path("results", name_run(resolve_workers(parse(kind, [], ""))), "stage1")
-        (tmp_path / folder / "file").mkdir(parents=True)
+        (tmp_path / folder / "file").mkdir(parents=True, exist_ok=True)
         assert f"{folder} contains files but no run" in notebook.run(cell).err
     assert "run " in notebook.run("%run -m visualization.runs").out
 
