@@ -91,8 +91,15 @@ def backpropagate_round_end(step: Step, adjoint: Adjoint, P: int, arrived: Produ
     around, multiply_back = step.round, step.multiply_back or multiply_transposed
     if not step.last:
         return adjoint
+
+    def unmix_rows() -> Tensor:
+        rows_ND = multiply_back(around.mixing, adjoint.rows_ND)
+        if step.own_floats and around.mixing is not None:
+            rows_ND[..., -step.own_floats :] = adjoint.rows_ND[..., -step.own_floats :]
+        return rows_ND
+
     if around.end is None and not around.mix_momentum and arrived is None:  # parameters and statistics at once
-        return Adjoint(multiply_back(around.mixing, adjoint.rows_ND), adjoint.momentum_NS, adjoint.others)
+        return Adjoint(unmix_rows(), adjoint.momentum_NS, adjoint.others)
 
     def multiply(line: Line, source: str, adjoint_NP: Tensor) -> Tensor:
         if arrived is not None and isinstance(line.sources[source], sparse.csr_array):
@@ -106,7 +113,7 @@ def backpropagate_round_end(step: Step, adjoint: Adjoint, P: int, arrived: Produ
     )
     if P == adjoint.rows_ND.shape[-1]:
         return Adjoint(mu_NP, nu_NS, before)
-    rows_ND = multiply_back(around.mixing, adjoint.rows_ND).clone()  # statistics are averaged whatever lines do
+    rows_ND = unmix_rows().clone()  # statistics are averaged whatever lines do
     rows_ND[..., :P] = mu_NP
     return Adjoint(rows_ND, nu_NS, before)
 

@@ -177,7 +177,8 @@ def score_edges(trajectory: Trajectory, target: str = "nodes", progress: Progres
             backpropagate_round_end(step, adjoint, P, arrived)
             pairs = [(lambda_NP, sent.sources[place]) for place, lambda_NP in arrived.items()]
             if adjoint.rows_ND.shape[1] > P:
-                pairs.append((adjoint.rows_ND[:, P:], sent.statistics_NS))
+                mixed = slice(-step.own_floats or None)
+                pairs.append((adjoint.rows_ND[:, P:][:, mixed], sent.statistics_NS[:, mixed]))
             change_e = torch.zeros(len(k), dtype=torch.float64)  # <lambda_k, x_k - x_l>
             for lambda_NP, x_NP in pairs:
                 products_NN = (lambda_NP.double() @ x_NP.double().T).cpu()

@@ -32,6 +32,7 @@ class Step:
     own steps, which selects its batch. ``active`` workers train (None: all). The momentum of the workers in ``reset``
     is set to zero before the step. The step is the ``first`` or ``last`` of its ``round``, both, or neither.
     ``multiply_back``: what multiplies adjoints by its transposed coefficients, where other rows lie elsewhere.
+    ``own_floats``: so many at the end of a row are not mixed.
     """
 
     lr: float
@@ -42,6 +43,7 @@ class Step:
     first: bool = True
     last: bool = True
     multiply_back: Callable[[Coefficient | None, Tensor], Tensor] | None = None
+    own_floats: int = 0
 
     @property
     def mixing(self) -> sparse.csr_array | None:

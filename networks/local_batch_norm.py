@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
-from torch import nn
+from torch import Tensor, nn
 
 
 class LocalBatchNorm(nn.SyncBatchNorm):
     """Compute as BatchNorm does, with the tensors and settings of a SyncBatchNorm."""
 
-    forward = nn.BatchNorm1d.forward  # type: ignore[assignment]
+    def forward(self, input: Tensor) -> Tensor:
+        """Skip the exchange between processes."""
+        return super(nn.SyncBatchNorm, self).forward(input)
 
 
 def stop_synchronizing(model: nn.Module) -> None:

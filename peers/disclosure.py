@@ -184,7 +184,7 @@ def list_masked_items(config: Config, own: OwnSamples, team: Team) -> list[str]:
     items.append("the result on your test samples")
     if own.arrays.task.one_class:
         items.append("how many held-out samples of each class you have, and how many of them the model recognizes")
-    if config.class_weights:
+    if config.class_weights or config.logit_adjustment:
         items.append("counts of classes")
     if own.arrays.task.kind == "regression":
         items.append("a histogram of labels")
@@ -318,7 +318,7 @@ def describe_agreement(job: TeamJob, team: Team, traffic: Traffic) -> list[str]:
     """Return the sizes of all owners, the labels, the training, and the bytes that it takes."""
     task = job.dataset.task
     sizes = ", ".join(f"{team.names[k]} {outline.train:,}" for k, outline in job.outlines.items())
-    _, _, training_line, *_, model_line = describe_job(job, count_rounds(job))
+    _, _, training_line, *step_lines, model_line = describe_job(job, count_rounds(job))
     if not load_protocol(job.config).has_steps:
         training_line = "training  ridge, by one masked sum"
     traffic_line = (
@@ -331,6 +331,7 @@ def describe_agreement(job: TeamJob, team: Team, traffic: Traffic) -> list[str]:
         f"agreed    training samples: {sizes}",
         f"labels    {TASKS[task.kind]}: {listed([show_text(name) for name in task.names], most=12)}",
         training_line,
+        *(line for line in step_lines if line.startswith("skew")),
         model_line,
         traffic_line,
         *describe_dominance(job, team),

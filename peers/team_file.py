@@ -26,6 +26,7 @@ from decentralized.utils.config.fields import marked
 from decentralized.utils.config.from_record import WORDS, recorded_fields
 from decentralized.utils.config.idle_flags import check_given
 from decentralized.utils.config.parser import make_config
+from decentralized.utils.config.skew_flags import REMEDIES
 from decentralized.utils.digest import digest_json
 from decentralized.utils.errors import DamagedFile, UsageError, nearest, show_text
 from decentralized.utils.files import parse_json, read_bytes, replaced
@@ -469,6 +470,8 @@ def configure_owner(team: Team, code: Sequence[str], folder: Path | None = None,
     fixed = {"num_workers": len(team.cards), "partition": "natural", "engine": "threads"}
     if team.terms.secure_aggregation and masking.has_default_graph(flags):
         fixed["mode"] = "all"
+    if team.terms.privacy is not None:
+        fixed |= {name: getattr(Config, name) for name in REMEDIES}
     own = {name: value for name, value in own_flags.items() if value is not None}
     defaults = {"batch_parts": 1, **recall_defaults(team, flags, folder)}
     config = make_config(Config, {**defaults, **flags, **fixed, **own}, varied=True)

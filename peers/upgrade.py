@@ -21,6 +21,7 @@ from decentralized.training.core.prepared_job import Job
 from decentralized.training.protocols import has_whole_rounds
 from decentralized.utils.args import Config
 from decentralized.utils.config.from_record import recorded_fields
+from decentralized.utils.config.skew_flags import REMEDIES
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.shell_words import quote_word
 from decentralized.utils.stored.folder_reader import RunFolder
@@ -85,14 +86,15 @@ def recall_defaults(team: Team, flags: Mapping[str, Any], folder: Path | None) -
     """Return the defaults with which an older version has begun an owner's run. A team file has only the flags."""
     if not is_older_team(team.terms.format):
         return {}
+    plain = {name: getattr(Config, name) for name in REMEDIES}
     if team.terms.privacy is not None:  # its record is written at the end
         return {"pretrained": str(flags.get("model")).startswith("hf:")}
     if folder is None or not RunFolder(folder).stage1.has_run:
-        return {}
+        return plain
     path = str(RunFolder(folder).stage1.config_path)
     record = {"config": read_run_config(path)["config"], "execution": {}}
     record["config"] = {name: record["config"][name] for name in CHANGED_DEFAULTS if name in record["config"]}
-    return recorded_fields(path, record, Config)
+    return plain | recorded_fields(path, record, Config)
 
 
 def is_older_team(team_format: int) -> bool:

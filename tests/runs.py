@@ -7,6 +7,8 @@ import torch.nn.functional as F
 from torch import Tensor, nn
 from torch.func import functional_call
 
+from decentralized.networks.shared_norms import share_statistics
+from decentralized.training.core import skew
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.protocols import load_protocol
 from decentralized.training.scoring.recorded_run import RecordedRun
@@ -39,8 +41,10 @@ def digits_job(network: nn.Module | None = None, **settings) -> Job:
         network = nn.Sequential(nn.AvgPool2d(2), nn.Flatten(), nn.Linear(16, 3), nn.Tanh(), nn.Linear(3, 10)).double()
     job = build(Config(**(defaults | settings)))
     if network is not None:
+        if job.config.batch_norm == "shared":
+            share_statistics(network, skew.choose_backward_share(job.config))
         layout = RowLayout(network)
-        row_D = torch.empty(layout.D, dtype=job.samples.dtype)
+        row_D = torch.zeros(layout.D, dtype=job.samples.dtype)
         layout.write(network, row_D)
         job.model, job.initial_ND = network, row_D[None].to(job.initial_ND.device)
         job.engine = Engine(network, layout, job.engine.name, job.engine.threads)

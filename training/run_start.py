@@ -26,8 +26,9 @@ from decentralized.training.storage.listed_copies import list_data_notes, say_co
 from decentralized.training.storage.stored_corrections import store_corrections
 from decentralized.utils.args import Config
 from decentralized.utils.config.augmentation import may_mirror_own_images
-from decentralized.utils.config.conditions import asks_graph
+from decentralized.utils.config.conditions import WITHOUT_SERVER, asks_graph
 from decentralized.utils.config.origins import find_end_of_seeds, find_origins
+from decentralized.utils.config.skew_flags import is_used
 from decentralized.utils.process.progress import say_changes, say_once
 from decentralized.utils.registry import NETWORKS, is_of_user, is_published_data
 from decentralized.utils.stored.folder_reader import RunFolder
@@ -180,6 +181,8 @@ def describe_job(job: Job, rounds: int) -> list[str]:
     ]
     if load_protocol(job.config).has_steps:
         lines.append(f"steps     {describe_steps(job.config)}")
+    if remedies := list_remedies(job):
+        lines.append(f"skew      {' '.join(remedies)}")
     return [*lines, f"model     {describe_model(job)}"]
 
 
@@ -187,6 +190,18 @@ def describe_steps(config: Config) -> str:
     """Return the settings of a step as flags, which a user can copy."""
     names = ["optimizer", "lr", "momentum" if config.optimizer in ("sgd", "nesterov") else "eps", "wd", "batch_size"]
     return " ".join(f"--{name} {getattr(config, name)}" for name in [*names, "scheduler"])
+
+
+def list_remedies(job: Job) -> list[str]:
+    """Return the flags of those remedies for skew that act on this training."""
+    remedies = []
+    if is_used(job.config, "batches") and job.batches.ragged and WITHOUT_SERVER.counts(job.config):
+        remedies.append("--batches proportional")
+    if job.engine.sharing is not None:
+        remedies.append("--batch_norm shared")
+    if job.class_counts_C is not None:
+        remedies.append(f"--logit_adjustment {job.config.logit_adjustment:g}")
+    return remedies
 
 
 def describe_data(job: Job) -> str:

@@ -14,6 +14,7 @@ from typing import Any
 from decentralized.utils.args import Config
 from decentralized.utils.config.conditions import without_effect
 from decentralized.utils.config.defaults import choose_defaults, needs_table_size
+from decentralized.utils.config.skew_flags import REMEDIES
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.command import refuse_without_memory
 
@@ -60,7 +61,7 @@ def list_effective_defaults(command: type[Config], flags: Flags) -> dict[str, An
             config = resolve_workers(config)
     names = [name for name in ("num_workers", *defaults) if name not in flags and name not in OF_EACH_CELL]
     idle = dict(without_effect(config, dict.fromkeys(names)))
-    return {name: getattr(config, name) for name in names if name not in idle}
+    return {name: getattr(config, name) for name in names if name not in idle or name in REMEDIES}
 
 
 def find_first_difference(cells: Sequence[Flags]) -> tuple[str, Any] | None:

@@ -48,12 +48,21 @@ def train_baselines(config: Config, summary: dict[str, Any], run_dirs: list[Path
             config, protocol="local", seed=seed, seeds=1, resume=True, overwrite=False, ledger=None, order="atc",
             aggregation="mean", byzantine=None, on_bad_worker="stop", finetune=0, patience=0,
             epochs=summary["epochs"], max_rounds=None, restarts=tuple(stored["config"].get("restarts", ())),
-            photo_augment=stored["config"].get("photo_augment"),
+            photo_augment=stored["config"].get("photo_augment"), batch_norm="local", logit_adjustment=0.0,
+            batches=distributed.run_on_rank_0(partial(choose_batches, run_dir)),
         )  # fmt: skip
         with guard_baseline("each worker alone"), within("each worker alone"), count_time(CONTROLS):
             if not distributed.run_on_rank_0(partial(has_baseline, run_dir)):
                 check_comparable(dataclasses.replace(config, seed=seed, seeds=1), run_dir)
             train_run(drop_unused_options(alone), RunFolder(run_dir).parent.alone.path)
+
+
+def choose_batches(run_dir: Path) -> str:
+    """Return the ``--batches`` under which every worker makes whole epochs, or those of a baseline that has begun."""
+    alone = RunFolder(run_dir).parent.alone
+    if alone.has_run:
+        return str(read_run_record(alone.path)["config"].get("batches", "equal"))
+    return "proportional"
 
 
 def has_baseline(run_dir: Path) -> bool:

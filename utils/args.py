@@ -37,6 +37,7 @@ from decentralized.utils.config.fields import (
 )
 from decentralized.utils.config.network_flags import PipelineFlags, SizeFlags, SplitFlags
 from decentralized.utils.config.run_flags import RunFlags
+from decentralized.utils.config.skew_flags import SkewFlags
 from decentralized.utils.config.training_flags import ADAM, DECAYS, LOSS, MULTISTEP, STOPS, PrivacyFlags
 from decentralized.utils.errors import UsageError, name_flag
 from decentralized.utils.user_code import format_options
@@ -267,7 +268,7 @@ class GraphFlags:
 class StepFlags:
     """The local steps."""
 
-    batch_size: int = flag(32, help="batch size of each worker", check=POSITIVE, common=True)
+    batch_size: int = flag(32, help="mean batch size of a worker", check=POSITIVE, common=True)
     lr: float = flag(0.05, help="learning rate", check=LEARNING, common=True)
     optimizer: str = flag(
         "sgd", help="optimizer that each worker uses; 'nesterov' is SGD with Nesterov momentum",
@@ -362,7 +363,7 @@ class ScheduleFlags:
 @dataclass(frozen=True)
 class Config(
     RunFlags,
-    StepFlags, OptimizerFlags, ScheduleFlags, PrivacyFlags,
+    StepFlags, SkewFlags, OptimizerFlags, ScheduleFlags, PrivacyFlags,
     algorithm_flags.ProtocolFlags, algorithm_flags.ChocoFlags, algorithm_flags.DiLoCoFlags, algorithm_flags.ServerFlags,
     algorithm_flags.AsyncFlags, algorithm_flags.ChainFlags, GraphFlags, algorithm_flags.ShapeFlags,
     algorithm_flags.FaultFlags, algorithm_flags.ClockFlags, algorithm_flags.OptionFlags,

@@ -20,6 +20,7 @@ import copy
 import functools
 import warnings
 from collections.abc import Callable, Iterator
+from dataclasses import replace
 from typing import Any, TypeVar
 
 import torch
@@ -29,7 +30,6 @@ from torch.func import functional_call
 from torch.nn.utils.rnn import pad_sequence
 
 from decentralized.data.core.batches import PADDING, Samples
-from decentralized.data.tasks.task import Task
 from decentralized.networks.fine_tuning import limit_batch
 from decentralized.networks.kernels import differentiable_kernels
 from decentralized.utils.errors import UsageError
@@ -227,8 +227,10 @@ class Derivatives:
             if not first:
                 gradient_nD = torch.zeros_like(rows_nD)
             for piece in pieces:
-                inputs, targets_B = samples.plain(send(piece, samples.targets_n.device))
+                ids_B = send(piece, samples.targets_n.device)
+                inputs, targets_B = samples.plain(ids_B)
                 outputs_nBC, _ = self._outputs(leaves, inputs.expand(len(chunk), *inputs.shape), train=False)
+                outputs_nBC = samples.adjust(outputs_nBC, ids_B)
                 loss_n = samples.task.losses(outputs_nBC, targets_B.expand(len(chunk), *targets_B.shape)).sum(1)
                 self._pack(torch.autograd.grad(loss_n.sum(), leaves, materialize_grads=True), gradient_nD)
                 value_n += loss_n.detach()
@@ -267,12 +269,11 @@ class Derivatives:
         def run(chunk: list[int], size: int) -> None:
             part = slice(chunk[0], chunk[-1] + 1)
             derivative = self._along if self._has_forward_mode else self._along_by_double_backward
-            losses_along = derivative(rows_ND[part], direction_NP[part], samples.task)
+            losses_along = derivative(rows_ND[part], direction_NP[part], samples)
             longest = max(len(shards[k]) for k in chunk)
             for start in range(0, longest, size):
                 ids_nB = shards_NL[chunk[0] : chunk[-1] + 1, start : min(start + size, longest)]
-                inputs, targets_nB = samples.plain(ids_nB.clamp(min=0))
-                tangent_nB = losses_along(inputs, targets_nB)
+                tangent_nB = losses_along(ids_nB.clamp(min=0))
                 products_n[torch.where(ids_nB == PADDING, count, ids_nB)] = tangent_nB.to(products_n.dtype)
 
         # One dual level entered outside the pool serves all threads; each thread entering its own does not.
@@ -286,28 +287,29 @@ class Derivatives:
             return self.sample_products(rows_ND, direction_NP, samples, shards, batch_size)
         return products_n[:count]
 
-    def _along(self, rows_nD: Tensor, direction_nP: Tensor, task: Task) -> Callable[[Tensor, Tensor], Tensor]:
-        """A function of samples and their targets: the directional derivative [n, B] of their losses, in evaluation
-        mode. A dual level has to be entered."""
+    def _losses(self, leaves: list[Tensor], samples: Samples, ids_nB: Tensor) -> Tensor:
+        """The losses [n, B] of each worker's samples in evaluation mode."""
+        inputs, targets_nB = samples.plain(ids_nB)
+        outputs_nBC, _ = self._outputs(leaves, inputs, train=False)
+        return samples.task.losses(samples.adjust(outputs_nBC, ids_nB), targets_nB)
+
+    def _along(self, rows_nD: Tensor, direction_nP: Tensor, samples: Samples) -> Callable[[Tensor], Tensor]:
+        """A function of sample ids: the directional derivative [n, B] of their losses, in evaluation mode. A dual level
+        has to be entered."""
         _, duals = self._duals(rows_nD, direction_nP, gradients=False)
-
-        def losses_along(inputs: Tensor, targets_nB: Tensor) -> Tensor:
-            outputs_nBC, _ = self._outputs(duals, inputs, train=False)
-            return forward_ad.unpack_dual(task.losses(outputs_nBC, targets_nB)).tangent
-
-        return losses_along
+        return lambda ids_nB: forward_ad.unpack_dual(self._losses(duals, samples, ids_nB)).tangent
 
     def _along_by_double_backward(
-        self, rows_nD: Tensor, direction_nP: Tensor, task: Task
-    ) -> Callable[[Tensor, Tensor], Tensor]:
+        self, rows_nD: Tensor, direction_nP: Tensor, samples: Samples
+    ) -> Callable[[Tensor], Tensor]:
         """The same, as the derivative of <gradient, direction> with respect to the samples' weights."""
         leaves = self._leaves(rows_nD)
         parameters = leaves[: len(self.layout.parameters)]
         directions = self.engine.views(self.layout.parameters, direction_nP)
 
         @torch.enable_grad()
-        def losses_along(inputs: Tensor, targets_nB: Tensor) -> Tensor:
-            losses_nB = task.losses(self._outputs(leaves, inputs, train=False)[0], targets_nB)
+        def losses_along(ids_nB: Tensor) -> Tensor:
+            losses_nB = self._losses(leaves, samples, ids_nB)
             weights_nB = torch.ones_like(losses_nB, requires_grad=True)
             loss = (losses_nB * weights_nB).sum()
             gradients = torch.autograd.grad(loss, parameters, create_graph=True, materialize_grads=True)
@@ -330,8 +332,7 @@ class Derivatives:
             part = slice(chunk[0], chunk[-1] + 1)
             leaves = self._leaves(rows_ND[part])
             for ids_nB in shards_NL[part, : max(len(shards[k]) for k in chunk)].split(batch_size, 1):
-                inputs, targets_nB = samples.plain(ids_nB.clamp(min=0))
-                losses_nB = samples.task.losses(self._outputs(leaves, inputs, train=False)[0], targets_nB)
+                losses_nB = self._losses(leaves, samples, ids_nB.clamp(min=0))
                 if weights_n is not None:
                     losses_nB = losses_nB * weights_n[ids_nB.clamp(min=0)]
                 loss = (losses_nB * (ids_nB != PADDING)).sum()
@@ -377,7 +378,7 @@ class Derivatives:
             result_ND[:, P:] = statistics_NS
         products_NB = torch.zeros(ids_NB.shape, dtype=rows_ND.dtype, device=rows_ND.device)
         stepped_N = torch.zeros(len(rows_ND), dtype=torch.bool)
-        chunks = self.engine.chunks(range(len(rows_ND)) if workers is None else workers)
+        chunks = self._divide(len(rows_ND), workers)
         if self._product is None and chunks:
             self._product = self._trusted(rows_ND[chunks[0]], self.fleet.batch(chunks[0], ids_NB, keys_NB))
 
@@ -396,11 +397,20 @@ class Derivatives:
         ids_NB = ids_NB.masked_fill(~stepped_N[:, None], PADDING)
         return result_ND, products_NB, send(ids_NB, rows_ND.device)
 
+    def _divide(self, N: int, workers: list[int] | None) -> list[list[int]]:
+        """The chunks of a step of these workers, whose batches are padded as in training."""
+        rows = list(range(N)) if workers is None else workers
+        return self.fleet.divide_rows(rows) if self.engine is self.fleet.engine else self.engine.chunks(rows)
+
     def _adjoint(
         self, rows_nD: Tensor, rho_nP: Tensor, statistics_nS: Tensor, batch: Batch, back_nD: Tensor
     ) -> Tensor:
         """A chunk's transposed derivative into ``back_nD``; returns its products [n, B]. A dual level has to be
         entered."""
+        if self.engine.sharing is not None:
+            back_1nD, products_1nB = self._through_sharing(rows_nD, rho_nP[None], statistics_nS[None], batch)
+            back_nD.copy_(back_1nD[0])
+            return products_1nB[0]
         down, products_nB = self._product(rows_nD, rho_nP, statistics_nS, batch)
         for view, gradient in zip(self.engine.views(self.layout.parameters, back_nD), down, strict=True):
             view.copy_(gradient)
@@ -419,7 +429,7 @@ class Derivatives:
             dual_nBC, statistics = self._outputs(duals, batch.inputs, train=True)
         outputs_nBC, tangent_nBC = (part.to(rows_nD.dtype) for part in forward_ad.unpack_dual(dual_nBC))
         with forward_ad._set_fwd_grad_enabled(False):  # what backward reuses still has tangents: not again
-            losses_nB = self._task.losses(outputs_nBC, batch.targets)
+            losses_nB = self._task.losses(self.fleet.samples.adjust(outputs_nBC, batch.ids), batch.targets)
             slope_nBC = torch.autograd.grad(losses_nB.sum(), outputs_nBC, create_graph=True)[0]
             products_nB = (slope_nBC * tangent_nBC).flatten(2).sum(2) / batch.sizes[:, None]
             flow = (products_nB * batch.weights).sum() + self._statistics_flow(statistics, statistics_nS)
@@ -435,7 +445,7 @@ class Derivatives:
         weights_nB = batch.weights.detach().requires_grad_()
         with self.engine.drawing(batch):
             outputs_nBC, statistics = self._outputs(leaves, batch.inputs, train=True)
-        loss_n = (self._task.losses(outputs_nBC, batch.targets) * weights_nB).sum(1) / batch.sizes
+        loss_n = self.fleet.compute_loss(replace(batch, weights=weights_nB), outputs_nBC)
         gradients = torch.autograd.grad(loss_n.sum(), parameters, create_graph=True, materialize_grads=True)
         directions = self.engine.views(self.layout.parameters, rho_nP)
         flow = sum((g * direction).sum() for g, direction in zip(gradients, directions, strict=True))
@@ -453,24 +463,26 @@ class Derivatives:
     def _gradients_of(self, row_1D: Tensor, samples: Samples, ids_Q: Tensor) -> tuple[Tensor, Tensor]:
         entries, detached_1D = self.layout.entries, row_1D.detach()
         tensors = {e.name: e.view(detached_1D[0]) for e in entries}
-        inputs, targets_Q = samples.plain(send(ids_Q, samples.targets_n.device))
+        ids_Q = send(ids_Q, samples.targets_n.device)
+        inputs, targets_Q = samples.plain(ids_Q)
 
-        def loss(tensors: dict[str, Tensor], x: Tensor, y: Tensor) -> tuple[Tensor, Tensor]:
+        def loss(tensors: dict[str, Tensor], x: Tensor, y: Tensor, i: Tensor) -> tuple[Tensor, Tensor]:
             """Of one sample; once to be differentiated, once to be kept."""
             outputs_1C, _ = self._call(tensors, x[None], train=False)
+            outputs_1C = samples.adjust(outputs_1C, i[None])
             value = samples.task.losses(outputs_1C[None].double(), y[None, None])[0, 0]  # as small as some losses are
             return value, value
 
         gradient = torch.func.grad(loss, has_aux=True)
         if self._batched_samples:
             try:
-                gradients, losses_Q = torch.vmap(gradient, (None, 0, 0))(tensors, inputs, targets_Q)
+                gradients, losses_Q = torch.vmap(gradient, (None, 0, 0, 0))(tensors, inputs, targets_Q, ids_Q)
             except RuntimeError as error:
                 if isinstance(error, DEVICE_ERRORS):
                     raise
                 self._batched_samples = False  # an operator cannot be batched, as PyTorch's recurrent layers
         if not self._batched_samples:
-            found = [gradient(tensors, x, y) for x, y in zip(inputs, targets_Q, strict=True)]
+            found = [gradient(tensors, *sample) for sample in zip(inputs, targets_Q, ids_Q, strict=True)]
             gradients = {name: torch.stack([one[name] for one, _ in found]) for name in tensors}
             losses_Q = torch.stack([value for _, value in found])
         gradient_QD = torch.zeros(len(ids_Q), row_1D.shape[1], dtype=row_1D.dtype, device=row_1D.device)
@@ -515,7 +527,7 @@ class Derivatives:
             products_QNB[:, chunk, : products_QnB.shape[2]] = products_QnB
             stepped_N[chunk] = True
 
-        self.engine.map(run, self.engine.chunks(range(len(rows_ND)) if workers is None else workers))
+        self.engine.map(run, self._divide(len(rows_ND), workers))
         ids_NB = ids_NB.masked_fill(~stepped_N[:, None], PADDING)
         return result_QND, products_QNB, send(ids_NB, rows_ND.device)
 
@@ -523,12 +535,14 @@ class Derivatives:
         self, rows_nD: Tensor, rho_QnP: Tensor, statistics_QnS: Tensor, batch: Batch
     ) -> tuple[Tensor, Tensor]:
         """What :meth:`_by_double_backward` gives, for each of Q pairs of adjoints [Q, n, D], [Q, n, B]."""
+        if self.engine.sharing is not None:
+            return self._through_sharing(rows_nD, rho_QnP, statistics_QnS, batch)
         leaves, P = self._leaves(rows_nD), self.layout.P
         parameters = leaves[: len(self.layout.parameters)]
         weights_nB = batch.weights.detach().requires_grad_()
         with self.engine.drawing(batch):
             outputs_nBC, statistics = self._outputs(leaves, batch.inputs, train=True)
-        loss_n = (self._task.losses(outputs_nBC, batch.targets) * weights_nB).sum(1) / batch.sizes
+        loss_n = self.fleet.compute_loss(replace(batch, weights=weights_nB), outputs_nBC)
         gradients = torch.autograd.grad(loss_n.sum(), parameters, create_graph=True, materialize_grads=True)
         each = (lambda rows_Qn: rows_Qn) if self.engine.batched else (lambda rows_Qn: rows_Qn[:, 0])
         directions = [entry.view(each(rho_QnP)) for entry in self.layout.parameters]
@@ -546,10 +560,44 @@ class Derivatives:
             down_QnD.narrow(2, entry.offset, entry.numel).mul_(1 - rate)
         return down_QnD, found[-1]
 
+    def _through_sharing(
+        self, rows_nD: Tensor, rho_QnP: Tensor, statistics_QnS: Tensor, batch: Batch
+    ) -> tuple[Tensor, Tensor]:
+        """The same under shared statistics, where the gradient and the new statistics depend on the old ones."""
+        sharing, P = self.engine.sharing, self.layout.P
+        leaves = self._leaves(rows_nD)
+        parameters = leaves[: len(self.layout.parameters)]
+        tensors = {entry.name: leaf for entry, leaf in zip(self.layout.entries, leaves, strict=True)}
+        statistics_nS = rows_nD[:, P:].clone().requires_grad_()
+        batch = replace(batch, weights=batch.weights.detach().requires_grad_())
+
+        def measure(tensors: dict[str, Tensor], inputs: Tensor) -> tuple[Tensor, dict[str, Tensor]]:
+            outputs, statistics = self._call(tensors, inputs, train=True)
+            return outputs, {entry.name: found for entry, found in zip(self._statistics, statistics, strict=True)}
+
+        with self.engine.drawing(batch):
+            step = sharing.differentiate(
+                lambda one, further: self.engine.each_worker(one, tensors, batch.inputs, further), measure,
+                functools.partial(self.fleet.compute_loss, batch), parameters, statistics_nS, batch.worker_weights,
+                create_graph=True,
+            )  # fmt: skip
+        updated_nS = statistics_nS.index_copy(1, sharing.locate(rows_nD.device)[0], step.updated_nU)
+        each = (lambda rows_Qn: rows_Qn) if self.engine.batched else (lambda rows_Qn: rows_Qn[:, 0])
+        directions = [entry.view(each(rho_QnP)) for entry in self.layout.parameters]
+        *found, before_QnS, products_QnB = self._products(
+            [*step.gradients, updated_nS], [*parameters, statistics_nS, batch.weights], [*directions, statistics_QnS]
+        )
+        down_QnD = rows_nD.new_zeros(len(rho_QnP), *rows_nD.shape)
+        for entry, gradient in zip(self.layout.parameters, found, strict=True):
+            if gradient is not None:
+                entry.view(each(down_QnD)).copy_(gradient)
+        down_QnD[..., P:] = before_QnS
+        return down_QnD, products_QnB
+
     def _products(self, outputs: list[Tensor], inputs: list[Tensor], adjoints: list[Tensor]) -> list[Tensor | None]:
         """Backward passes for Q adjoints of the outputs: as one, or where PyTorch cannot (max-pooling in channels_last)
         one after the other."""
-        if self._batched_backward:
+        if self._batched_backward and len(adjoints[0]) > 1:
             try:
                 return torch.autograd.grad(
                     outputs, inputs, adjoints, is_grads_batched=True, allow_unused=True, retain_graph=True
@@ -621,7 +669,7 @@ class Derivatives:
             leaves = self._leaves(moved_1D)
             with self.engine.drawing(few):
                 outputs_1BC = self._outputs(leaves, few.inputs, train=True)[0]
-            loss = (self._task.losses(outputs_1BC, few.targets) * few.weights).sum() / few.sizes[0]
+            loss = self.fleet.compute_loss(few, outputs_1BC).sum()
             found = torch.autograd.grad(loss, leaves[: len(self.layout.parameters)], materialize_grads=True)
             return torch.cat([one.flatten() for one in found])
 

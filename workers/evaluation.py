@@ -111,7 +111,7 @@ def _evaluate(
         rows_nD = rows_RD[chunk[0] : chunk[-1] + 1]
         parameters = engine.plain_views(engine.layout.parameters, rows_nD)
         outputs_nBC = engine.outputs(parameters, rows_nD, inputs.expand(len(chunk), *inputs.shape), train=False)
-        return reduce(outputs_nBC, targets_B.expand(len(chunk), *targets_B.shape))
+        return reduce(samples.adjust(outputs_nBC, piece), targets_B.expand(len(chunk), *targets_B.shape))
 
     def run_all(size: int) -> list[Tensor]:
         tasks = [(chunk, piece) for piece in ids_m.split(size) for chunk in chunks]

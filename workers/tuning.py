@@ -83,7 +83,7 @@ def choose_execution(
         candidates = [(n, c) for n in names for c in layouts]
         name, layout = fastest(trial, candidates)
     else:
-        batch_size = int(batches.sizes_N.max())
+        batch_size = round(batches.sizes_N.double().mean().item())
         auto = engine == "auto"
         name = rule(model, workers, device.type, autocast, batch_size, private) if auto else engine
         if name == "vmap" and (reason := cannot_batch(model, samples)):
@@ -212,13 +212,13 @@ class Trial:
         samples = dataclasses.replace(self.samples, channels_last=channels_last).to(self.device)  # a copy where needed
         rows = GPU_TRIAL_ROWS if self.device.type == "cuda" else TRIAL_ROWS if name == "vmap" else 2 * self.threads
         rows = min(rows, len(self.batches.lengths_N))
-        part = Batches(self.batches.shards[:rows], self.batches.batch_size, self.batches.seed)
+        part = Batches(self.batches.shards[:rows], self.batches.sizes_N[:rows], self.batches.seed)
         return Fleet(engine, row_D.to(self.device), samples, part, optimizer=self.optimizer)
 
 
 def check_recording(trial: Trial, channels_last: bool) -> None:
     """Raise RecordingFailed unless recorded steps move a few workers and their momentum as plain steps do."""
-    batches = Batches(trial.batches.shards[:CHECKED_ROWS], trial.batches.batch_size, trial.batches.seed)
+    batches = Batches(trial.batches.shards[:CHECKED_ROWS], trial.batches.sizes_N[:CHECKED_ROWS], trial.batches.seed)
 
     def train_by(name: str) -> tuple[Tensor, ...]:
         fleet = dataclasses.replace(trial, threads=1, batches=batches).fleet(name, channels_last)

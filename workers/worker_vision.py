@@ -21,7 +21,9 @@ S floats of an optimizer's state, B batch, n samples of the data set (or workers
 
 from __future__ import annotations
 
+from bisect import bisect_left
 from collections.abc import Callable, Sequence
+from functools import partial
 from typing import NamedTuple
 
 import numpy as np
@@ -29,11 +31,12 @@ import torch
 from scipy import sparse
 from torch import Tensor, nn
 
-from decentralized.data.core.batches import PADDING, Batches, Samples, augmentation_keys
+from decentralized.data.core.batches import PADDING, Batches, Samples, Visits, augmentation_keys
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process import devices
 from decentralized.utils.process.devices import send
 from decentralized.utils.process.progress import Progress, ignored
+from decentralized.workers.engines.batch_widths import choose_widths
 from decentralized.workers.engines.engine import Engine
 from decentralized.workers.engines.step_batch import Batch, Gradients, added
 from decentralized.workers.engines.step_graph import GRAPH_ERRORS, StepGraph
@@ -55,6 +58,7 @@ class Fleet:
     whose rows live here (default: all; :mod:`workers.parallel.distributed` gives each process a part). ``privacy``: how
     much of a sample local steps may show (default: all of it; :mod:`workers.private_step`). ``step_weights_N``: the
     weight of each worker's loss, where Adam must not cancel it (:func:`workers.optimizers.weigh_step`).
+    ``worker_weights_N``: the same for any optimizer, by which workers count in shared statistics (default: 1).
     """
 
     def __init__(
@@ -70,6 +74,7 @@ class Fleet:
         owned: range | None = None,
         privacy: Privacy | None = None,
         step_weights_N: Sequence[float] = (),
+        worker_weights_N: Sequence[float] = (),
     ):
         self.engine, self.layout = engine, engine.layout
         self.privacy, self.step_weights_N = privacy, step_weights_N
@@ -77,6 +82,7 @@ class Fleet:
         self.optimizer, self.seed = optimizer, seed
         self.device, self.dtype = initial_ND.device, initial_ND.dtype
         self.num_workers = len(batches.lengths_N)
+        self._worker_weights_N = torch.tensor(worker_weights_N or [1.0] * self.num_workers, dtype=self.dtype)
         if weights_Mn is None:
             weights_Mn = torch.ones(1, len(samples.targets_n))
         self.weights_Mn = weights_Mn.to(self.device, self.dtype)
@@ -84,8 +90,12 @@ class Fleet:
         self.replicas = len(weights_Mn)
         self.owned = range(self.num_workers) if owned is None else owned
         self.num_rows = self.replicas * len(self.owned)
-        whole = self.layout.buffers or getattr(engine.model, "draws", "") == "batch"
-        if engine.batched and batches.ragged and whole and privacy is None:
+        self._widths: list[int] = []  # a worker's bits must not depend on the others in its chunk
+        sizes = batches.sizes_N.tolist()
+        cannot_pad = (self.layout.buffers or getattr(engine.model, "draws", "") == "batch") and privacy is None
+        if engine.batched and batches.ragged and not batches.poisson and not isinstance(batches, Visits):
+            self._widths = sorted(set(sizes)) if cannot_pad else choose_widths(sizes, self.layout.P)
+        elif engine.batched and batches.ragged and cannot_pad:
             raise UsageError(
                 "--engine vmap cannot train this network on batches of different sizes: use --engine threads, or a "
                 "--batch_size no larger than the smallest shard"
@@ -129,13 +139,13 @@ class Fleet:
         def run(chunk: list[int]) -> None:
             self.train_chunk(chunk, self.batch(chunk, *schedule), lr, losses_R)
 
-        self.engine.map(run, self.engine.chunks(rows))  # a chunk is one worker, or several that are batched
+        self.engine.map(run, self.divide_rows(rows))  # a chunk is one worker, or several that are batched
         return losses_R
 
     def train_chunk(self, chunk: list[int], batch: Batch, lr: float | Tensor, losses_R: Tensor) -> None:
         """One local step of the rows of a chunk on their batch; their losses go into ``losses_R``."""
         contiguous = chunk[-1] - chunk[0] + 1 == len(chunk)
-        part = slice(chunk[0], chunk[-1] + 1) if contiguous else chunk  # a list would copy
+        part = slice(chunk[0], chunk[-1] + 1) if contiguous else send(torch.tensor(chunk), self.device)  # which copies
         rows_nD, state_nS = self.rows_RD[part], self.state_RS[part]
         leaves, gradients, loss_n = added([self._gradients(rows_nD, b) for b in batch.cut(self.engine.parts)])
         drift_nP = self.of_round["drift"][part] if "drift" in self.of_round else None
@@ -152,14 +162,33 @@ class Fleet:
         if self.privacy is not None:
             return self.privacy.gradients(self.engine, self.samples.task, rows_nD, batch)
         leaves = self.engine.leaves(rows_nD)
+        if self.engine.sharing is not None:
+            return self._share_statistics(leaves, rows_nD, batch)
         with self.engine.drawing(batch):
             outputs_nBC = self.engine.outputs(leaves, rows_nD, batch.inputs, train=True)
-        loss_n = batch.mean(self.samples.task.losses(outputs_nBC, batch.targets))
+        loss_n = self.compute_loss(batch, outputs_nBC)
         return Gradients(leaves, torch.autograd.grad(loss_n.sum(), leaves, materialize_grads=True), loss_n.detach())
+
+    def compute_loss(self, batch: Batch, outputs_nBC: Tensor) -> Tensor:
+        """Return the weighted mean loss [n] of a batch."""
+        return batch.mean(self.samples.task.losses(self.samples.adjust(outputs_nBC, batch.ids), batch.targets))
+
+    def _share_statistics(self, leaves: list[Tensor], rows_nD: Tensor, batch: Batch) -> Gradients:
+        """Return :meth:`_gradients` under --batch_norm shared, and update the statistics in the rows."""
+        engine, statistics_nS = self.engine, rows_nD.data[:, self.layout.P :]
+        each_worker = partial(engine.apply, parameters=leaves, rows_nD=rows_nD, inputs_nB=batch.inputs, train=True)
+        with engine.drawing(batch):
+            step = engine.sharing.differentiate(
+                each_worker, engine.measure, partial(self.compute_loss, batch), leaves, statistics_nS,
+                batch.worker_weights,
+            )  # fmt: skip
+        statistics_nS.index_copy_(1, engine.sharing.locate(self.device)[0], step.updated_nU)
+        return Gradients(leaves, step.gradients, step.loss_n)
 
     def mix(self, matrix: sparse.csr_array, state: bool = False) -> None:
         """X <- W X in every replica (row = receiver); ``state``: that of the optimizers too."""
         self.rows_RD = self._mixed(matrix, self.rows_RD)
+        self.layout.keep_own(self._spare_RD, self.rows_RD)
         if state:
             self.state_RS = self._mixed(matrix, self.state_RS)
 
@@ -257,11 +286,25 @@ class Fleet:
         if padded is not None:
             weights_nB = weights_nB.masked_fill(padded, 0.0)
         keys_n = keys_nB[:, 0] if self.privacy is not None or self.engine.draws else None
-        return Batch(inputs, targets_nB, weights_nB, send(sizes_n.to(self.dtype), self.device), ids_nB, keys_n)
+        batch = Batch(inputs, targets_nB, weights_nB, send(sizes_n.to(self.dtype), self.device), ids_nB, keys_n)
+        if self.engine.sharing is not None:
+            batch.worker_weights = send(self._worker_weights_N[workers_n], self.device)
+        return batch
 
     def batch_width(self, sizes_n: Tensor) -> int:
         """Slots of a batch of a chunk whose workers take so many samples."""
-        return int(sizes_n.max())
+        largest = int(sizes_n.max())
+        return self._widths[bisect_left(self._widths, largest)] if self._widths else largest
+
+    def divide_rows(self, rows: list[int]) -> list[list[int]]:
+        """Return the chunks of a step. The batches of a chunk have one width."""
+        if len(self._widths) < 2:
+            return self.engine.chunks(rows)
+        groups: list[list[int]] = [[] for _ in self._widths]
+        sizes = self.row_sizes
+        for row in rows:
+            groups[bisect_left(self._widths, sizes[row])].append(row)
+        return [chunk for group in groups for chunk in self.engine.chunks(group)]
 
     def _train_in_parts(
         self, rows: list[int], schedule: tuple[Tensor, Tensor | None], lr: float, losses_R: Tensor

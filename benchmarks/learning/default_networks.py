@@ -57,6 +57,7 @@ def main(options: Options) -> Report:
 def train(flags: list[str], folder: Path) -> tuple[float, float]:
     """Return the test accuracy and the processor seconds of a training."""
     quick = "--eval_every 100000 --threads 1 --overwrite --quiet --no-plots --run_name run".split()
+    quick += "--batches equal --batch_norm local --logit_adjustment 0".split()
     with register_archives():
         start = time.process_time()
         summary, _ = train_seeds(parse(Config, [*flags, *quick, "--results_dir", str(folder)], ""))

@@ -10,7 +10,7 @@ Legend: N workers, B batch, L longest shard, n samples of the data set, C channe
 from __future__ import annotations
 
 from dataclasses import dataclass, replace
-from typing import ClassVar
+from typing import ClassVar, NamedTuple
 
 import torch
 from torch import Tensor
@@ -26,14 +26,15 @@ PADDING = -1
 class Batches:
     """The batch schedule of N workers.
 
-    Worker k, with a shard of n_k samples, takes min(B, n_k) samples a step: positions
+    Worker k, with a shard of n_k samples, takes min(B_k, n_k) samples a step: positions
     ``step * size .. (step + 1) * size - 1`` of an endless row of permutations of its shard.
+    ``batch_size``: one for all workers, or one for each [N].
     ``poisson``: instead every sample of the shard is in every batch with a chance of size / n_k, whatever
     others are and were, which is what the epsilon of private runs counts on; the size is the expected one.
     """
 
-    def __init__(self, shards: list[Tensor], batch_size: int, seed: int, poisson: bool = False):
-        self.shards, self.batch_size, self.seed, self.poisson = shards, batch_size, seed, poisson
+    def __init__(self, shards: list[Tensor], batch_size: int | Tensor, seed: int, poisson: bool = False):
+        self.shards, self.seed, self.poisson = shards, seed, poisson
         self.lengths_N = torch.tensor([len(s) for s in shards])
         self.sizes_N = self.lengths_N.clamp(max=batch_size)
         self.ragged = poisson or bool((self.sizes_N != self.sizes_N[0]).any())
@@ -129,6 +130,13 @@ class Visits(Batches):
         self._keys_2N[1] = node_M
 
 
+class Adjustment(NamedTuple):
+    """Hold what is added to the logits in training: a row of ``offsets`` for each sample (training/core/skew.py)."""
+
+    row_n: Tensor
+    offsets: Tensor
+
+
 @dataclass
 class Samples:
     """The data set on the device, decoded once; batches are gathered from it.
@@ -150,6 +158,7 @@ class Samples:
     places: list[int] | None = None  # of sequences: the feature at each input of a network that has other columns
     is_clipped: bool = False  # of sequences: scaled features are clipped smoothly
     soft_targets_n: Tensor | None = None  # what steps learn instead of ``targets_n`` (training/core/soft_labels.py)
+    adjustment: Adjustment | None = None
 
     def __post_init__(self) -> None:
         self._affine = transforms.normalization(self.mean_C, self.std_C, self.dtype)
@@ -167,6 +176,10 @@ class Samples:
     def shape(self) -> tuple[int, ...]:
         """Of what networks get: [C, H, W]."""
         return tuple(self.inputs_n.shape[1:])
+
+    def adjust(self, outputs: Tensor, ids: Tensor) -> Tensor:
+        """Return the outputs [..., *ids, C] as the loss of these samples gets them."""
+        return outputs if self.adjustment is None else outputs + self.adjustment.offsets[self.adjustment.row_n[ids]]
 
     def _gather(self, ids: Tensor) -> Tensor:
         images = self._stored[ids]

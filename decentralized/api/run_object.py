@@ -55,7 +55,7 @@ from decentralized.training.scoring.explain import cut_texts, explain, find_quer
 from decentralized.training.scoring.method_limits import reads_last_model
 from decentralized.training.scoring.query_scores import Queries, name_quantity, score_predictions
 from decentralized.training.scoring.reliability import find_explainer
-from decentralized.training.scoring.score_cache import find_stored_scores, list_score_settings
+from decentralized.training.scoring.score_cache import find_stored_scores, list_score_settings, list_unscored
 from decentralized.training.scoring.stage1 import Stage1, open_finished_run, open_stage1
 from decentralized.training.storage import checkpoint
 from decentralized.training.storage.resolve import find_pruning_folder
@@ -392,11 +392,11 @@ class Run:
         return table
 
     def _load_scores(self, method: str, flags: dict[str, Any]) -> tuple[np.ndarray, np.ndarray]:
-        """Return the scores by sample id, and the ids of the training samples. A read-only run has only stored ones."""
+        """Return the scores by sample id, and the ids of those that have one. A read-only run has only stored ones."""
         keywords = ask_for_method(method, drop_other_jobs(flags))
         is_replayed = not reads_last_model(method, flags)
         with contextlib.suppress(UnwritableFolder), self._opened(keywords, is_replayed) as stage1:
-            return stage1.scores(method)[0].numpy(), stage1.job.train_ids.numpy()
+            return stage1.scores(method)[0].numpy(), np.setdiff1d(stage1.job.train_ids, list_unscored(stage1, method))
         with self._configured(keywords, is_locked=False) as config:
             stage1 = open_stage1(config, is_replayed=False)
             stored = find_stored_scores(stage1, list_score_settings(stage1, method))
@@ -405,7 +405,7 @@ class Run:
                     f"{self.folder} cannot be written, and has no stored scores of {method} with these settings: copy "
                     "the run to another folder."
                 )
-            return stored[0].numpy(), stage1.job.train_ids.numpy()
+            return stored[0].numpy(), np.setdiff1d(stage1.job.train_ids, list_unscored(stage1, method))
 
     def _read_stored_scores(self, method: str) -> pd.Series | None:
         """Return the stored scores of a method by sample id, without the run's data. None if none are sound."""

@@ -53,7 +53,7 @@ class MaskedPeerFleet(PeerFleet):
 
     def consensus(self) -> Tensor:
         """Return the model [1, D] that all owners have after a round."""
-        return self.rows_RD.clone()
+        return copy_common_part(self)
 
 
 class MaskedFleet(Fleet):
@@ -75,7 +75,14 @@ class MaskedFleet(Fleet):
 
     def consensus(self) -> Tensor:
         """Return the model [1, D] that all owners have after a round."""
-        return self.rows_RD[:1].clone()
+        return copy_common_part(self)
+
+
+def copy_common_part(fleet: Fleet) -> Tensor:
+    """Return the first row [1, D] with zeros for the statistics that an owner keeps for itself."""
+    row_1D = fleet.rows_RD[:1].clone()
+    fleet.layout.keep_own(torch.zeros_like(row_1D), row_1D)
+    return row_1D
 
 
 def average_rows(pool: Pool, matrix: sparse.csr_array, source_HX: Tensor) -> Tensor:

@@ -33,6 +33,7 @@ from decentralized.training.setup.execution import make_optimizer
 from decentralized.utils.args import Config
 from decentralized.utils.config.conditions import drop_unused_options
 from decentralized.utils.config.defaults import fit_to_table
+from decentralized.utils.config.skew_flags import is_used
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.progress import say_once
 from decentralized.workers.worker_vision import Fleet
@@ -122,7 +123,7 @@ def split_samples(config: Config, agreement: Agreement, shares: Sequence[Share],
     own_ids = {share.owner: share.train_ids for share in shares}
     shards = [own_ids.get(k, val_ids[:1].expand(one.train)) for k, one in agreement.outlines.items()]
     all_labels = None
-    if config.class_weights and task.one_class:
+    if (config.class_weights or is_used(config, "logit_adjustment")) and task.one_class:
         counts = pool.count([dataset.targets_n[ids].bincount(minlength=task.num_outputs) for ids in own_ids.values()])
         all_labels = torch.repeat_interleave(torch.from_numpy(counts))
 
@@ -157,6 +158,7 @@ def make_baseline_job(job: TeamJob) -> Job:
         mode="ring",
         order="atc",
         worker_weights="equal",
+        logit_adjustment=0.0,
         final_average=False,
         absent_workers=0.0,
         lost_messages=0.0,
@@ -176,6 +178,7 @@ def make_baseline_job(job: TeamJob) -> Job:
         batches=Batches([job.train_ids], config.batch_size, job.batches.seed),
         optimizer=make_optimizer(config),
         topology=make_topology(config, job.dataset, None),
+        class_counts_C=None,
         restarts=[],
         decisions={},
         _kept={},

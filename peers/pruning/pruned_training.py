@@ -17,7 +17,6 @@ from typing import Any, cast
 import torch
 from torch import Tensor
 
-from decentralized.data.core.batches import Batches
 from decentralized.peers.exchange.peer_fleet import PeerFleet
 from decentralized.peers.exchange.pools import LinkedPool
 from decentralized.peers.exchange.post import TRAIN
@@ -31,6 +30,7 @@ from decentralized.pruning.stage2.stage2_course import Basis, mix_start
 from decentralized.pruning.stage2.stage2_plan import Training
 from decentralized.pruning.stage2.stage2_record import NewLabels, Origin, Stage2
 from decentralized.training.core.run_identity import identify_run
+from decentralized.training.core.skew import make_batches
 from decentralized.training.trainer import Trainer
 from decentralized.utils.registry import AUTO, Share
 from decentralized.utils.stored.checked_json import Positive
@@ -119,7 +119,7 @@ def shorten_job(job: TeamJob, kept_ids: Tensor, counts_N: Sequence[int], setting
         train_ids=kept_ids,
         shards=shards,
         shares=[dataclasses.replace(share, train_ids=kept_ids)],
-        batches=Batches(shards, config.batch_size, job.batches.seed),
+        batches=make_batches(config, shards, job.batches.seed),
         decisions={},
         _kept={},
     )

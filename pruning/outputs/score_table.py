@@ -19,6 +19,7 @@ from decentralized.pruning.stage2.folders import comparison_name
 from decentralized.training.labels.record_store import read_record
 from decentralized.training.scoring.formulas import has_two_formulas, strip_formula
 from decentralized.training.scoring.own_methods import strip_code
+from decentralized.training.scoring.score_cache import list_unscored
 from decentralized.training.scoring.stage1 import Stage1
 from decentralized.training.storage.listed_copies import name_labels
 from decentralized.utils.errors import UsageError
@@ -57,7 +58,9 @@ def write_score_table(stage1: Stage1) -> Path:
                 codes[strip_digest(path.stem)] = stored["settings"].get("code")
                 fold = stored["settings"].get("fold")
                 name = f"{strip_digest(path.stem)}_fold{fold[0] + 1}of{fold[1]}" if fold else path.stem
-                columns[f"score_{name}"] = stored["scores"][stored["sample_id"].argsort()].tolist()
+                scores_m = stored["scores"][stored["sample_id"].argsort()]
+                is_unscored_m = np.isin(ids, list_unscored(stage1, stored["settings"]["method"]))
+                columns[f"score_{name}"] = np.where(is_unscored_m, "", scores_m.astype(object)).tolist()
                 if has_two_formulas(strip_formula(strip_digest(path.stem))):
                     formulas[f"formula_{name}"] = spell_formula(stored["settings"].get("options", {}).get("is_centred"))
     record = read_record(stage1)

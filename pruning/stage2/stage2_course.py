@@ -102,4 +102,6 @@ def mix_start(job: Job, model_D: Tensor) -> Tensor:
     P = job.engine.layout.P
     start_D = model_D.cpu().clone()
     start_D[:P] = LEARNED_SHARE * start_D[:P] + (1 - LEARNED_SHARE) * job.initial_ND[0, :P].cpu()
+    if job.engine.sharing is not None:  # as after reading a model file, which lacks the workers' own statistics
+        job.engine.sharing.trust_statistics(start_D[None], P)
     return start_D

@@ -105,15 +105,9 @@ def test_a_refusal_names_the_cause(data, message):
         read(data)
 
 
-def test_random_transforms_are_noticed_without_drawing_more_numbers():
-    noisy = Made(lambda i: (torch.tensor(X[i]) + torch.rand(4), y[i]))
-    torch.manual_seed(0)
-    torch.rand(len(y), 4)
-    expected = torch.rand(1)
-    torch.manual_seed(0)
-    with pytest.warns(UserWarning, match="read once.*augment='crop_flip'"):
-        read(noisy)
-    assert torch.rand(1) == expected
+def test_random_transforms_are_refused():
+    with pytest.raises(UsageError, match="read only once.*augment='crop_flip'"):
+        read(Made(lambda i: (torch.tensor(X[i]) + torch.rand(4), y[i])))
 
 
 def test_sequences_of_different_lengths_are_filled_up():

@@ -24,6 +24,7 @@ MIXED = {
     **{name: CASES[name] for name in ("cta", "cta over steps", "qg nesterov", "d2 with momentum",
                                       "tracking with momentum", "choco")},
     "BatchNorm": dict(mode="grid"),
+    "shared BatchNorm": dict(mode="grid", batch_norm="shared"),
     "adamw": dict(optimizer="adamw", local_steps=2, lr=0.01, eps=1e-3),
 }  # fmt: skip
 
@@ -32,7 +33,7 @@ def job_with(settings, changed=None):
     """The job and its protocol. ``changed``: (round, receiver, sender, change): weight that the receiver gives the
     sender and takes from itself."""
     network = {}
-    if settings is MIXED["BatchNorm"]:
+    if settings.get("mode") == "grid":
         layers = [torch.nn.Flatten(), torch.nn.Linear(64, 6), torch.nn.BatchNorm1d(6), torch.nn.Tanh()]
         network = dict(model="mlp_smooth", network=torch.nn.Sequential(*layers, torch.nn.Linear(6, 10)).double())
         torch.manual_seed(3)

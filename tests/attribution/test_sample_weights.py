@@ -91,7 +91,8 @@ def stored(tmp_path):
 def test_stored_scores_are_computed_again_and_read_everywhere(stored):
     then = read_scores(STORED / "influence" / "cascade.zarr")
     expected = then["scores"] * np.array([0.4, 1.6])[then["worker"]]
-    np.testing.assert_allclose(dl.open(stored).scores("cascade", quiet=True).dropna(), expected, rtol=1e-3, atol=1e-7)
+    scores = dl.open(stored).scores("cascade", quiet=True)[then["sample_id"]].fillna(0)  # of samples in no batch
+    np.testing.assert_allclose(scores, expected, rtol=1e-3, atol=1e-7)
     np.testing.assert_allclose([row.score for row in samples.load_rows(stored)], expected, rtol=1e-3, atol=1e-7)
     assert np.array_equal(read_scores(stored / "influence" / "cascade.zarr")["scores"], then["scores"])
     before = read_files(stored)

@@ -87,7 +87,7 @@ def test_a_graph_that_will_not_fit_is_not_recorded(tmp_path):
     with stand_in():
         needs = estimate_training(a_job("cuda", model="mlp", engine="loop"))
         with mock.patch("torch.cuda.mem_get_info", return_value=(4 * needs.most + needs.passes[1], 1 << 34)):
-            code, said = call(main, tmp_path)
+            code, said = call(main, tmp_path, "--batches equal")
     assert code == 0 and "may need" not in said
     assert read_execution(tmp_path) == ("cuda", "loop")
 

@@ -90,7 +90,7 @@ class OtherData(observer.LedgerObserver):
         super().begin(trainer)
         shards = list(trainer.job.shards)
         shards[2] = shards[1][: len(shards[2])]
-        self.fleet.batches = Batches(shards, trainer.config.batch_size, trainer.job.batches.seed)
+        self.fleet.batches = Batches(shards, trainer.job.batches.sizes_N, trainer.job.batches.seed)
 
 
 class OtherRoot(observer.LedgerObserver):

@@ -104,7 +104,7 @@ def test_an_opening_clears_an_honest_worker_without_any_other_sample(copied, hon
     checked, keys = verify(copied), read_keys(honest.parent / "keys", [1])
     job = job_of(checked)
     opening = open_round(checked, job, 1, 5, keys)
-    assert len(opening["samples"]) == 16 < len(job.shards[1])
+    assert len(opening["samples"]) <= job.batches.sizes_N[1] < len(job.shards[1])
     blind = job_of(checked)  # the judge has none of the worker's samples
     blind.dataset.inputs_n[blind.shards[1]] = 0
     assert judge_opening(checked, blind, opening).endswith("cleared")

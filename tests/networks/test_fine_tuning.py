@@ -91,7 +91,7 @@ def test_a_fine_tuning_keeps_the_statistics_in_stages_too_and_is_continued(tmp_p
     assert torch.equal(again.workers[1].model.network.conv5[1].running_var, published["conv5.1.running_var"])
 
     publish("resnet18")
-    whole = train(tmp_path, *flags, "--model", "resnet18", "--batch_parts", "2", name="whole")
+    whole = train(tmp_path, *flags, "--model", "resnet18", "--batch_parts", "2", "--batches", "equal", name="whole")
     split = train(tmp_path, *flags, "--model", "resnet18", "--stages", "2", "--microbatches", "2", name="split")
     assert same_tensors(whole / "model.safetensors", split / "model.safetensors")
 

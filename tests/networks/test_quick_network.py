@@ -97,6 +97,7 @@ def test_squeezenet_names_it_only_from_random_weights(is_pretrained, publish, tm
 @pytest.mark.filterwarnings("ignore:scores of 'if'")
 def test_squeezenet_bn_learns_and_is_scored_split_and_exported(tmp_path):
     flags = "--model squeezenet_bn --engine loop --num_workers 2 --max_train 100 --epochs 4 --val_fraction 0.03".split()
+    flags += "--batches equal --batch_norm local --logit_adjustment 0".split()  # as in stages
     whole = train(tmp_path, *flags, "--eval_every", "100")
     assert load(whole / "summary.json")["test_accuracy"] > 0.5
     split = train(tmp_path, *flags, "--eval_every", "100", "--stages", "2", name="split")

@@ -105,3 +105,14 @@ def test_ridge_is_one_masked_sum(tmp_path, flags):
     run.set_final({"rows": fleet.rows_RD})
     pooled = score_samples("cascade", run)[job.train_ids].numpy()
     assert np.abs(scores - pooled).max() < 1e-4 * np.abs(pooled).max()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("graph", ["", "--mode line"])
+def test_the_remedies_for_skew(tmp_path, graph):
+    owners = [("ab", 12), ("bc", 20), ("ac", 9)]
+    folders = [write_images(tmp_path / name, name, count=count, seed=count) for name, count in owners]
+    flags = f"--model cnn_quick --batch_size 6 --epochs 5 --lr 0.05 {graph}"
+    job = check_same_bits(SmallTeam(tmp_path, folders, flags))[0].job
+    assert job.engine.sharing and job.batches.ragged
+    assert job.class_counts_C.sum() == job.whole_N.sum() if graph else job.class_counts_C is None

@@ -211,7 +211,9 @@ def test_a_run_is_scored_by_if_as_it_was(copied, name):
     run, _ = copied(name)
     then = read_scores(run / "influence/if.zarr")["scores"]
     shutil.rmtree(run / "influence")
-    np.testing.assert_allclose(dl.open(run).scores("if").dropna(), then, rtol=1e-3, atol=1e-3 * np.abs(then).max())
+    dl.open(run).scores("if")
+    now = read_scores(run / "influence/if.zarr")["scores"]
+    np.testing.assert_allclose(now, then, rtol=1e-3, atol=1e-3 * np.abs(then).max())
 
 
 @pytest.mark.slow

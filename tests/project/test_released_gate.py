@@ -82,7 +82,7 @@ def read_end(stage, name):
 
 
 def test_all_archived_runs_are_listed():
-    assert len(RUNS) == 65 and len(set(RUNS) - REFUSED.keys()) == 47
+    assert len(RUNS) == 65 and len(set(RUNS) - REFUSED.keys()) == 46
 
 
 @pytest.mark.fast_cases(len(FIRST))

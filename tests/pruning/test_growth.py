@@ -200,10 +200,10 @@ def test_multi_label_beats_chance(tmp_path):
 @pytest.mark.ci_every(2)
 @pytest.mark.parametrize(
     ("flags", "additions"),
-    [({"protocol": "ridge"}, 3), ({"trainable": "head", "epochs": 2}, 6), ({"protocol": "local", "epochs": 2}, 6)],
+    [({"protocol": "ridge", "epochs": 1}, 3), ({"trainable": "head"}, 6), ({"protocol": "local"}, 6)],
 )
 def test_ridge_a_frozen_network_and_workers_that_train_alone(tmp_path, short_trainings, flags, additions):
-    run = train("digits", tmp_path, model="mlp", max_train=300, **flags)
+    run = train("digits", tmp_path, model="mlp", max_train=300, **{"epochs": 2} | flags)
     grown = run.prune("cascade", keep=0.3, selection="grow", control=False)
     assert len(short_trainings) == additions and len(list_kept(grown)) == pytest.approx(90, abs=2)
     assert load(grown.stage / "config.json")["pruning"]["trainings"] == 4

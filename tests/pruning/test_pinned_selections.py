@@ -15,7 +15,7 @@ from tests.command import arguments, load
 
 PINNED = load(Path(__file__).with_name("pinned_selections.json"))
 PINNED_TRIAGE = load(Path(__file__).with_name("pinned_triage.json"))
-NOISY = "--flip_labels 0.3 --max_train 400 --epochs 20 --dtype float64 --eval_every 1000".split()
+NOISY = "--flip_labels 0.3 --max_train 400 --epochs 20 --dtype float64 --eval_every 1000 --batches equal".split()
 
 pytestmark = pytest.mark.filterwarnings("ignore:scores of 'if'")
 

@@ -56,8 +56,9 @@ def finished(finished_run):
 
 
 def test_no_flags_are_the_defaults():
-    assert parse(Config, [], "") == Config()
-    assert parse(PruningConfig, [], "") == PruningConfig()
+    remedies = {"batches": "proportional", "batch_norm": "shared"}
+    assert parse(Config, [], "") == Config(**remedies)
+    assert parse(PruningConfig, [], "") == PruningConfig(**remedies)
     assert Config().partition_kind == "dirichlet"
 
 

@@ -36,6 +36,6 @@ def test_outdated_scores_stay_in_place_and_are_not_used(tmp_path):
     assert not pd.read_csv(write_score_table(stage1)).columns.str.startswith("score_cascade").any()
 
     scores = dl.open(folder).scores("cascade", quiet=True).dropna()
-    assert [row.score for row in load_rows(folder)] == scores.tolist()
+    assert [row.score for row in load_rows(folder) if row.score] == scores[scores != 0].tolist()
     assert read_files(folder / "influence" / "cascade.zarr") == before
     assert "New scores replace cascade.zarr" in write_report(folder).read_text(encoding="utf-8")

@@ -56,8 +56,8 @@ class DataSplit:
     """A data set (with wrong labels where the configuration asks for them), the ids for training and validation, the
     shard of each worker, the owner that each worker is (``--partition natural``), and what was corrupted.
 
-    Where other shards lie with other owners, these say what all of them add up to: the labels that ``--class_weights``
-    counts, and a function that returns the mean and the deviation of a frozen network's features [n, F]."""
+    Where other shards lie with other owners, these say what all of them add up to: their labels, and a
+    function that returns the mean and the deviation of a frozen network's features [n, F]."""
 
     dataset: Dataset
     train_ids: Tensor
@@ -70,6 +70,10 @@ class DataSplit:
     corrections: Corrections | None = None
     all_test_inputs: Tensor | None = None  # with those that the corrections leave out
     has_direction: bool = False  # mirroring would change some class
+
+    def list_labels(self) -> Tensor:
+        """Return the training labels of all workers, in any order."""
+        return self.dataset.targets_n[torch.cat(self.shards)] if self.all_labels is None else self.all_labels
 
 
 def load_data(config: Config, **more: Any) -> Dataset:

@@ -5,6 +5,7 @@ Legend: N workers, n training samples (all that the data set has, by sample id),
 
 from __future__ import annotations
 
+import copy
 import dataclasses
 import math
 import warnings
@@ -18,12 +19,13 @@ from torch import Tensor, nn
 
 from decentralized.communication.topology import Topology
 from decentralized.communication.virtual_time import VirtualTime
-from decentralized.data.core.batches import Batches, Samples
+from decentralized.data.core.batches import Adjustment, Batches, Samples
 from decentralized.data.corrections.matching import Corrections
 from decentralized.data.dataset_loader import Dataset
 from decentralized.training.core.data_split import read_dropped_ids
 from decentralized.training.core.frozen_features import FrozenNetwork
 from decentralized.training.core.run_identity import Identity
+from decentralized.training.core.skew import adjust_logits
 from decentralized.utils.args import Config
 from decentralized.utils.config.conditions import WITHOUT_SERVER
 from decentralized.utils.config.defaults import is_default
@@ -74,7 +76,8 @@ class Job:
     ``blueprint``: how the whole network is built again; ``published``: the revision and the digest of its weights.
     ``restarts``: rounds at which the schedule of the learning rate begins anew.
     ``decisions``: what was decided as the run went and does not follow from the configuration; checkpoints keep it, and
-    whoever replays the run reads it. ``corrections``: what ``--corrections`` has done to ``dataset``."""
+    whoever replays the run reads it. ``corrections``: what ``--corrections`` has done to ``dataset``.
+    ``class_counts_C``: of all workers before pruning, if they adjust their logits."""
 
     config: Config
     execution: Execution
@@ -104,6 +107,7 @@ class Job:
     blueprint: dict[str, Any] = field(default_factory=dict, repr=False)
     published: dict[str, Any] | None = None
     corrections: Corrections | None = None
+    class_counts_C: Tensor | None = None
 
     def once(self, name: str, compute: Callable[[], T]) -> T:
         """Return ``compute()``, cached under ``name``. Algorithms use this for what they derive from the configuration.
@@ -118,6 +122,18 @@ class Job:
         if self.objective == "loss":
             return self.samples
         return dataclasses.replace(self.samples, task=self.samples.task.judge_by(self.objective))
+
+    @cached_property
+    def trained_samples(self) -> Samples:
+        """Return the samples with the losses of the local steps. Evaluations and predictions use ``samples``."""
+        if self.class_counts_C is None:
+            return self.samples
+        row_n, offsets = adjust_logits(
+            self.config.logit_adjustment, self.dataset.targets_n, self.shards, self.val_ids, self.class_counts_C
+        )
+        samples, device = copy.copy(self.samples), self.samples.targets_n.device
+        samples.adjustment = Adjustment(row_n.to(device), offsets.to(device, samples.dtype))
+        return samples
 
     @cached_property
     def byzantine(self) -> Byzantine | None:
@@ -155,7 +171,7 @@ class Job:
 
     @property
     def steps_per_epoch(self) -> int:
-        """ceil(n / (N B)): the same for every worker, so shards do not set the length of a run."""
+        """ceil(n / (N B)), with the mean batch B: the same for every worker."""
         return math.ceil(int(self.whole_N.sum()) / (self.config.num_workers * self.config.batch_size))
 
     @property
@@ -243,13 +259,14 @@ class Job:
         fleet = self._kind(whole=weights_Mn is not None)(
             self.engine,
             self.initial_ND,
-            self.samples,
+            self.trained_samples,
             self.batches,
             optimizer=self.optimizer,
             seed=derive_seed(self.config.seed, "augmentation"),
             weights_Mn=self.sample_weights_n[None] if weights_Mn is None else weights_Mn,
             privacy=self.privacy,
             step_weights_N=self.step_weights_N,
+            worker_weights_N=self.worker_weights_N,
         )
         if self.byzantine is not None:
             fleet.uncounted = frozenset(self.byzantine.workers)

@@ -27,6 +27,7 @@ from decentralized.training.protocols import Protocol, RoundPlan, fit_rounds, me
 from decentralized.training.protocols.links import choose_exchange, is_final_average
 from decentralized.training.protocols.recurrence import Carried
 from decentralized.utils.args import Config
+from decentralized.utils.config.skew_flags import is_used
 from decentralized.utils.errors import UsageError
 from decentralized.workers.compression import Compressor
 from decentralized.workers.worker_vision import Fleet
@@ -538,6 +539,17 @@ class Local(Gossip):
 
     def mixing(self, job: Job, r: int) -> None:
         """Return None: there are no messages."""
+
+    def plan(self, job: Job, r: int) -> RoundPlan:
+        """Return the plan of round r. Nobody has to keep pace, so a large shard gets more steps, not larger batches."""
+        plan = super().plan(job, r)
+        if not is_used(job.config, "batches"):
+            return plan
+        usual = job.steps_per_epoch
+        epoch_N = (-(-job.whole_N // job.config.batch_size)).clamp(min=usual)
+        first_N, end_N = (steps_N * epoch_N // usual for steps_N in (plan.first_N, plan.first_N + plan.steps_N))
+        seconds = float(job.virtual_time.compute_N((end_N - first_N).numpy()).max())
+        return dataclasses.replace(plan, steps_N=end_N - first_N, first_N=first_N, seconds=seconds)
 
 
 class DiLoCo(Gossip):

@@ -13,6 +13,7 @@ import contextlib
 import warnings
 from bisect import bisect_right
 from collections.abc import Callable, Iterable, Iterator
+from dataclasses import replace
 from functools import cached_property, lru_cache, partial
 from itertools import accumulate, islice
 from pathlib import Path
@@ -151,10 +152,24 @@ class RecordedRun:
         """Return the weight of each sample in its worker's loss, float64 on the CPU."""
         return self.job.sample_weights_n.double()
 
+    @cached_property
+    def undrawn_ids(self) -> Tensor:
+        """Return the training samples that were in no batch, because the run ended before their turn."""
+        batches = self.job.batches
+        if not self._protocol.has_steps or batches.poisson:
+            return torch.arange(0)
+        is_left_n = self.worker_of_n >= 0
+        for step in map(self.step, range(self.num_steps)):
+            ids_NB = batches.ids(step.numbers_N)[slice(None) if step.active is None else list(step.active)]
+            is_left_n[ids_NB[ids_NB >= 0]] = False
+            if not is_left_n.any():
+                break
+        return is_left_n.nonzero()[:, 0]
+
     def step(self, t: int) -> Step:
         """The plan of local step t."""
         r = bisect_right(self.first_step, t) - 1
-        return self._plan(r).step(t - self.first_step[r])
+        return replace(self._plan(r).step(t - self.first_step[r]), own_floats=self.job.engine.layout.own_floats)
 
     def adam_step(self, t: int) -> AdamStep | None:
         """What local step t did, if by Adam."""
@@ -408,20 +423,20 @@ class RecordedRun:
 
     def sample_losses(self, rows_ND: Tensor) -> Tensor:
         """Return the loss [n] of every training sample under its worker's row."""
-        return self._evaluate_shards(losses_of_each, rows_ND)
+        return self._evaluate_shards(losses_of_each, rows_ND, self.job.samples)
 
     def sample_outputs(self, rows_ND: Tensor) -> Tensor:
         """Return the outputs [n, C] for every training sample under its worker's row."""
-        return self._evaluate_shards(compute_outputs, rows_ND)
+        return self._evaluate_shards(compute_outputs, rows_ND, self.job.samples)
 
-    def _evaluate_shards(self, evaluate: Callable[..., Tensor], rows_ND: Tensor) -> Tensor:
+    def _evaluate_shards(self, evaluate: Callable[..., Tensor], rows_ND: Tensor, samples: Samples) -> Tensor:
         if rows_ND.shape != self.fleet.rows_RD.shape:
             raise UsageError(
                 f"rows of the shape {list(rows_ND.shape)} are not those of the workers, "
                 f"{list(self.fleet.rows_RD.shape)}: pass final(), or one model as row.expand_as(final())."
             )
         job, pairs = self.job, zip(rows_ND.split(1), self.job.shards, strict=True)
-        found_m = torch.cat([evaluate(job.engine, row_1D, job.samples, shard)[0].cpu() for row_1D, shard in pairs])
+        found_m = torch.cat([evaluate(job.engine, row_1D, samples, shard)[0].cpu() for row_1D, shard in pairs])
         found_n = torch.zeros(len(self.worker_of_n), *found_m.shape[1:], dtype=torch.float64)
         return found_n.index_copy_(0, torch.cat(list(job.shards)), found_m.double())
 
@@ -450,7 +465,7 @@ class RecordedRun:
     def training_gradient(self, row_1D: Tensor, size: int, key: int) -> Tensor:
         """Estimate the gradient [1, D] of all workers' training loss, from so many samples that ``key`` draws."""
         ids = draw_training_samples(self.job, size, key)
-        return self.derivatives.validation_gradient(row_1D, self.job.samples, ids)[1]
+        return self.derivatives.validation_gradient(row_1D, self.job.trained_samples, ids)[1]
 
     def step_adjoint(self, t: int, rows_ND: Tensor, rho_NP: Tensor, statistics_NS: Tensor) -> StepAdjoint:
         """The transposed derivative of local step t."""
@@ -461,13 +476,14 @@ class RecordedRun:
 
     def sample_products(self, rows_ND: Tensor, direction_NP: Tensor, batch_size: int | None = None) -> Tensor:
         """<direction_j, grad loss_i(rows_j)> for every training sample [n]."""
+        samples = self.job.trained_samples
         if direction_NP.dim() == 3:
-            return self.derivatives.products_of_each(rows_ND, direction_NP, self.job.samples, self.job.shards)
+            return self.derivatives.products_of_each(rows_ND, direction_NP, samples, self.job.shards)
         has_all_digits = not is_accelerator(self.device) and self.job.engine.autocast is None
         # A user's loss may stop gradients, which a difference would not notice.
         if has_all_digits and not self.job.samples.task.has_own_loss and is_large_run(self.job):
             return self._differentiate_losses(rows_ND, direction_NP)
-        return self.derivatives.sample_products(rows_ND, direction_NP, self.job.samples, self.job.shards, batch_size)
+        return self.derivatives.sample_products(rows_ND, direction_NP, samples, self.job.shards, batch_size)
 
     def _differentiate_losses(self, rows_ND: Tensor, direction_NP: Tensor) -> Tensor:
         """Return :meth:`sample_products` by a central difference. Two plain passes cost half as much as one pass in
@@ -478,12 +494,12 @@ class RecordedRun:
         for sign in (1, -1):
             moved_ND = rows_ND.clone()
             moved_ND[:, : self.P].addcmul_(direction_NP, step_N[:, None], value=sign)
-            losses.append(self.sample_losses(moved_ND))
+            losses.append(self._evaluate_shards(losses_of_each, moved_ND, self.job.trained_samples))
         return ((losses[0] - losses[1]) / (2 * step_N[self.worker_of_n])).to(rows_ND.dtype)
 
     def shard_gradient(self, rows_ND: Tensor) -> Tensor:
         """The weighted sum of the gradients of worker j's own samples at its own parameters [N, P]."""
-        samples, weights_n = self.job.samples, self.fleet.weights_Mn[0]
+        samples, weights_n = self.job.trained_samples, self.fleet.weights_Mn[0]
         if self._draw is None:
             return self.derivatives.shard_gradient(rows_ND, samples, self.job.shards, weights_n)
         drawn = [self._draw_from(shard, k) for k, shard in enumerate(self.job.shards)]
@@ -509,11 +525,14 @@ class RecordedRun:
             return features_mF, outputs_mC.double(), samples.targets_n[send(ids_m, self.device)]
 
         train_mF, train_mC, targets_m = of(samples, self.job.train_ids)
+        trained = self.job.trained_samples
+        train_mC = trained.adjust(train_mC, send(self.job.train_ids, self.device))
         val_vF, val_vC, targets_v = of(self.objective_samples, self.val_ids)
         return LastLayer(
             layer, train_mF, targets_m, val_vF, targets_v, task.curvatures(train_mC, targets_m),
             task.residuals(train_mC, targets_m), objective.residuals(val_vC, targets_v),
-            task.weights(targets_m), objective.weigh(val_vC, targets_v), task.has_own_loss,
+            task.weights(targets_m), objective.weigh(val_vC, targets_v),
+            task.has_own_loss or trained.adjustment is not None,
             self.layer_fits.setdefault(tuple(weights_N.tolist()), {}),
         )  # fmt: skip
 

@@ -31,7 +31,7 @@ from decentralized.utils.digest import digest_json, digest_tensors
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.progress import bar
 from decentralized.utils.random import permutations, uniform
-from decentralized.utils.registry import INFLUENCE, get_selection_entry, is_baseline, is_of_user
+from decentralized.utils.registry import BASELINES, INFLUENCE, get_selection_entry, is_baseline, is_of_user
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.formats import NewerFormat
 from decentralized.utils.stored.run_files import write_sources
@@ -139,6 +139,11 @@ def locate_scores(stage1: ScoredRun, settings: dict[str, Any]) -> tuple[Path, Pa
     """Return the path of a method's first scores, and the path of further ones with these settings."""
     folder, name = RunFolder(stage1.folder).influence_path, settings["method"]
     return folder / f"{name}.zarr", folder / f"{name}-{digest_json(settings)[:12]}.zarr"
+
+
+def list_unscored(stage1: ScoredRun, method: str) -> Tensor:
+    """Return the training samples without a score: those that were in no batch have had no influence."""
+    return torch.arange(0) if method in BASELINES else stage1.run.undrawn_ids
 
 
 def find_stored_scores(stage1: ScoredRun, settings: dict[str, Any]) -> tuple[Tensor, Path] | None:

@@ -24,7 +24,9 @@ from decentralized.networks.frozen_parts import list_fixed_statistics, list_shar
 from decentralized.networks.lora import add_lora
 from decentralized.networks.own_forms import has_one_logit, try_network
 from decentralized.networks.randomness import hashed, is_random
+from decentralized.networks.shared_norms import share_statistics
 from decentralized.networks.trial_pass import check_network, mark_head
+from decentralized.training.core import skew
 from decentralized.training.core.data_split import DataSplit, prune_shards, resolve_workers, split_data
 from decentralized.training.core.free_memory import check_room
 from decentralized.training.core.frozen_features import freeze_network, make_last_layer
@@ -58,6 +60,7 @@ from decentralized.utils.config.defaults import find_default
 from decentralized.utils.config.fields import select_group
 from decentralized.utils.config.network_flags import SizeFlags
 from decentralized.utils.config.network_kinds import SMOOTH_NETWORKS, is_fine_tuning, is_hub_fine_tuning
+from decentralized.utils.config.skew_flags import is_used
 from decentralized.utils.digest import digest_tensors
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.machine import cores
@@ -118,8 +121,7 @@ def build_on_split(
     distributed.check_same_on_all_ranks(identity, "data or settings")
     configure_torch(config)
     samples, test_samples = make_samples(config, split, scaling)
-    drawn = [shard if len(shard) else max(shards, key=len) for shard in shards]  # idle workers never use their batches
-    batches = Batches(drawn, config.batch_size, derive_seed(config.seed, "batches"), by_chance(config))
+    batches = skew.make_batches(config, shards, derive_seed(config.seed, "batches"), by_chance(config))
 
     form = dataset.reading.get("form")
     models = make_networks(config, task, samples.shape, dataset.vocabulary, form)
@@ -182,6 +184,8 @@ def build_on_split(
     warn_of_large_rate(config)
     make_private(config, models[0])
     check_batch_norm(config, models[0], samples.shape, batches)
+    if is_used(config, "batch_norm"):
+        share_statistics(models[0], skew.choose_backward_share(config))
 
     execution = execution or choose_new_execution(config, models[0], samples, batches)
     engine = make_engine(config, models[0], execution, may_pad_rows)
@@ -196,6 +200,8 @@ def build_on_split(
         if config.init == "per_worker":
             warnings.warn("--init per_worker has no effect: --start_weights gives all workers one start", stacklevel=2)
         initial_ND = read_start_row(config.start_weights, engine.layout, samples.dtype)
+    if engine.sharing is not None and (config.weights or config.pretrained or config.start_weights):
+        engine.sharing.trust_statistics(initial_ND, engine.layout.P)
     job = Job(
         config=config,
         execution=execution,
@@ -221,6 +227,7 @@ def build_on_split(
         blueprint=blueprint,
         published=published,
         corrections=split.corrections,
+        class_counts_C=count_classes(config, split),
     )
     return schedule_restarts(job)
 
@@ -250,8 +257,7 @@ def make_samples(config: Config, split: DataSplit, scaling: Sequence[Tensor] | N
     means and the deviations of their inputs (default: those of the data)."""
     dataset, task = split.dataset, split.dataset.task
     if config.class_weights:
-        labels = dataset.targets_n[torch.cat(split.shards)] if split.all_labels is None else split.all_labels
-        task = task.balanced(labels)
+        task = task.balanced(split.list_labels())
     sample_kind = find_kind(dataset.inputs_n.shape[1:], dataset.reading)
     kind, what = sample_kind.batches, sample_kind.name
     has_colour_images = dataset.pictures and dataset.channels == 3
@@ -265,6 +271,13 @@ def make_samples(config: Config, split: DataSplit, scaling: Sequence[Tensor] | N
         kind(dataset.inputs_n, task.encoded(dataset.targets_n), augmentation=augmentation, **common),
         kind(dataset.test_inputs_m, task.encoded(dataset.test_targets_m), **common),
     )
+
+
+def count_classes(config: Config, split: DataSplit) -> Tensor | None:
+    """Return the class counts [C] of all workers together, if their logits are adjusted."""
+    task = split.dataset.task
+    is_adjusted = task.one_class and is_used(config, "logit_adjustment")
+    return split.list_labels().bincount(minlength=task.num_outputs) if is_adjusted else None
 
 
 def restore_left_out_tests(test_samples: Samples, split: DataSplit) -> Samples:

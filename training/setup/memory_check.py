@@ -65,7 +65,8 @@ def estimate_training(job: Job) -> MemoryNeeds:
     at_once = min(job.config.num_workers, STREAMS if engine.recorded else engine.workers_a_chunk * engine.threads)
     batch = int(job.batches.sizes_N.max()) * count_activation_bytes(job)
     smallest_pass = 0 if job.privacy else batch // (2 * engine.parts * job.config.stages)  # half, in mixed precision
-    passes = smallest_pass, at_once * int(BACKWARD * batch + 2 * row)
+    largest_batches = int(job.batches.sizes_N.sort().values[-at_once:].sum()) * count_activation_bytes(job)
+    passes = smallest_pass, int(BACKWARD * largest_batches) + at_once * 2 * row
     return MemoryNeeds(held + min(0, further), held + further + row, passes)
 
 

@@ -16,24 +16,27 @@ that programs call, such as ``build``, ``train_seeds`` and ``open_stage1``, only
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Callable
+import dataclasses
+from collections.abc import Callable, Mapping
 from pathlib import Path
-from typing import TypeVar
+from typing import Any, TypeVar
 
 from decentralized.training.core.data_split import resolve_workers
 from decentralized.training.storage.added_checks import separate_added_checks
-from decentralized.training.storage.run_folder import find_run_folder
+from decentralized.training.storage.run_folder import find_run_folder, name_run
 from decentralized.training.storage.stored_corrections import use_stored_corrections
 from decentralized.utils.args import Config
 from decentralized.utils.config.from_record import stage1_at
-from decentralized.utils.config.named_run import find_record
+from decentralized.utils.config.named_run import find_record, is_continuing
 from decentralized.utils.config.origins import remember_flags
 from decentralized.utils.config.parser import Given, as_flags
 from decentralized.utils.config.pruning_flags import PruningConfig
+from decentralized.utils.config.skew_flags import REMEDIES
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.progress import say_once
 from decentralized.utils.process.shell_words import quote_word
 from decentralized.utils.stored.folder_reader import RunFolder
+from decentralized.utils.stored.upgrade import is_older, read_run_config
 
 C = TypeVar("C", bound=Config)
 
@@ -41,19 +44,32 @@ C = TypeVar("C", bound=Config)
 def resolve_config(config: C, given: Given, find_folder: Callable[[C], Path] = find_run_folder) -> C:
     """Return the configuration that is run: with its workers counted. ``given``: the flags that it was made of."""
     remember_flags(type(config), as_flags(type(config), given))
-    return use_stored_corrections(resolve_workers(config), find_folder)
+    config = keep_plain_training(resolve_workers(config), as_flags(type(config), given))
+    return use_stored_corrections(config, find_folder)
 
 
 def resolve_command(config: PruningConfig, given: Given) -> PruningConfig:
     """Return the configuration that trains and scores."""
     remember_flags(type(config), as_flags(type(config), given))
-    own = use_stored_corrections(resolve_workers(config), find_pruning_folder)
+    flags = as_flags(type(config), given)
+    own = use_stored_corrections(keep_plain_training(resolve_workers(config), flags), find_pruning_folder)
     own = separate_added_checks(own, find_pruning_folder)
-    flags = as_flags(type(own), given)
     has_chosen_data = flags.keys() & {"dataset_name", "dataset_path", "stage1_dir"} or find_record(type(own), flags)
     if own.stage == 2 and not has_chosen_data:
         suggest_last_run(own)
     return own
+
+
+def keep_plain_training(config: C, flags: Mapping[str, Any]) -> C:
+    """Return the configuration without the remedies for skew if its automatic name is that of an older run."""
+    if config.run_name or flags.keys() & {*REMEDIES, "stage1_dir"} or not is_continuing(type(config), vars(config)):
+        return config
+    with contextlib.suppress(UsageError):  # damage is reported where the run is opened
+        stages = RunFolder(find_run_folder(config)).list_first_stages()
+        if stages and is_older(read_run_config(stages[0].config_path)):
+            plain = {name: getattr(Config, name) for name in REMEDIES}
+            return dataclasses.replace(config, run_name=name_run(config), **plain)
+    return config
 
 
 def suggest_last_run(config: PruningConfig) -> None:

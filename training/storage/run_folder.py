@@ -18,8 +18,10 @@ from decentralized.networks.model_files import complete_borrowers
 from decentralized.training.core.run_identity import list_changed_settings
 from decentralized.utils.args import Config
 from decentralized.utils.config.conditions import asks_graph
+from decentralized.utils.config.defaults import is_default
 from decentralized.utils.config.fields import marked
 from decentralized.utils.config.from_record import file_digests
+from decentralized.utils.config.skew_flags import REMEDIES
 from decentralized.utils.digest import digest_json
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.lock import locked
@@ -50,7 +52,8 @@ def name_run(config: Config) -> str:
         partition,
     ]
     in_main = (*marked(Config, "named"), "option")
-    settings = list_changed_settings(config)
+    settings = {name: value for name, value in list_changed_settings(config).items() if name not in REMEDIES}
+    settings |= {name: getattr(config, name) for name in REMEDIES if not is_default(config, name)}
     others = [f"{name}{_format_setting(value)}" for name, value in settings.items() if name not in in_main]
     others += map(format_own_text, config.option)
     others += [f"{name}-{digest[:6]}" for name, digest in file_digests(config).items()]

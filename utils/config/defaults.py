@@ -20,8 +20,9 @@ from decentralized.utils.args import Config
 from decentralized.utils.config import data_facts, network_kinds
 from decentralized.utils.config.augmentation import may_augment_photos
 from decentralized.utils.config.network_kinds import QUICK_NETWORKS, RESNETS, TABLE_NETWORKS
+from decentralized.utils.config.skew_flags import may_use
 from decentralized.utils.process.progress import say_once
-from decentralized.utils.registry import BUILT_IN, SERVERLESS, find_built_in, get_reader_name
+from decentralized.utils.registry import BUILT_IN, NEIGHBOURS, SERVERLESS, find_built_in, get_reader_name
 
 C = TypeVar("C", bound=Config)
 
@@ -71,7 +72,7 @@ def choose_defaults(command: type[Config], flags: Mapping[str, Any]) -> dict[str
 
     # 4. The algorithm. --recipe skewed is measured in docs/measurements/algorithms-results.md.
     settle("protocol", lambda s: "qg" if s.recipe and not prefers_adam(s) else "gossip")
-    settle("qg_momentum", lambda s: 0.7 if s.recipe and s.protocol == "qg" else Config.qg_momentum)
+    settle("qg_momentum", lambda s: 0.7 if s.protocol == "qg" and (s.recipe or is_quick(s)) else Config.qg_momentum)
     settle("mode", choose_graph)
     settle("neighbors", lambda s: 8 if s.data in SERIES else Config.neighbors)
 
@@ -85,6 +86,9 @@ def choose_defaults(command: type[Config], flags: Mapping[str, Any]) -> dict[str
         settle(name, lambda s, name=name: getattr(s.training, name))  # type: ignore[misc]
     settle("gamma", choose_gamma)
     settle("worker_weights", choose_worker_weights)
+    settle("batches", lambda s: "proportional" if suits(s, "batches", *NEIGHBOURS, "local") else "equal")
+    settle("batch_norm", lambda s: "shared" if suits(s, "batch_norm", *SERVERLESS) else "local")
+    settle("logit_adjustment", choose_logit_adjustment)
     settle("photo_augment", choose_photo_augmentation)
     settle("min_shard", lambda s: None if s.data == "table" else Config.min_shard)  # None: see fit_to_table
     return defaults
@@ -174,21 +178,21 @@ def prefers_adam(s: Settings) -> bool:
 
 def choose_optimizer(s: Settings) -> str:
     """Return the best optimizer for the network that the algorithm can run. A valuation differentiates only SGD."""
-    if is_quick_gossip(s):
+    if is_quick(s) and s.protocol != "qg":
         return "nesterov"
     is_unknown = s.protocol not in BUILT_IN and s.data != "text" and s.trainable != "lora"
     needs_sgd = s.protocol in ("qg", "fedprox", "scaffold") or is_unknown or s.application
     return "adamw" if prefers_adam(s) and not needs_sgd else "sgd"
 
 
-def is_quick_gossip(s: Settings) -> bool:
+def is_quick(s: Settings) -> bool:
     """Return whether a quick network trains as it was tuned. Other algorithms do not bear its large rate."""
-    return s.model in QUICK_NETWORKS and s.trainable == "all" and s.protocol in ("gossip", "local")
+    return s.model in QUICK_NETWORKS and s.trainable == "all" and s.protocol in ("gossip", "qg", "local")
 
 
 def has_low_momentum(s: Settings) -> bool:
     """Return whether the network's own rate is made for ``LOW_MOMENTUM``."""
-    return s.optimizer not in ADAM and (s.is_fine_tuning or (is_quick_gossip(s) and s.optimizer in SGD))
+    return s.optimizer not in ADAM and (s.is_fine_tuning or (is_quick(s) and s.optimizer in SGD))
 
 
 # ---- 6. the rest -----------------------------------------------------------------------------------------------------
@@ -211,7 +215,7 @@ def choose_training(s: Settings) -> Training:
     if s.is_fine_tuning:
         return plan_fine_tuning(s)
     usual = plan_for_data(s)
-    if s.recipe and s.optimizer not in ADAM:
+    if s.recipe and s.optimizer not in ADAM and s.model not in QUICK_NETWORKS:
         usual = usual._replace(batch_size=16, lr=0.2)
     training = plan_for_network(s, usual)
     if s.protocol == "ridge":
@@ -300,6 +304,19 @@ def choose_worker_weights(s: Settings) -> str:
     needs_equal_steps = s.dp_noise is not None or s.aggregation != "mean"
     is_known = s.optimizer in (*SGD, *ADAM) and find_built_in(s.protocol) in SERVERLESS
     return "samples" if is_wanted and is_known and not needs_equal_steps else "equal"
+
+
+def suits(s: Settings, remedy: str, *protocols: str) -> bool:
+    """Return whether a remedy for skew can run, and the algorithm is one of these, which it is known not to hurt."""
+    return may_use(s, remedy) and find_built_in(s.protocol) in protocols
+
+
+def choose_logit_adjustment(s: Settings) -> float:
+    """Return half an adjustment for our own quick networks. It changes the loss, so others keep the plain one.
+
+    All-to-all, shared statistics do better without it."""
+    is_wanted = s.mode != "all" and (s.recipe or (s.model in QUICK_NETWORKS and s.trainable == "all"))
+    return 0.5 if is_wanted and suits(s, "logit_adjustment", "gossip", "qg") else 0.0
 
 
 def choose_photo_augmentation(s: Settings) -> str | None:

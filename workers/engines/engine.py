@@ -23,6 +23,7 @@ import threading
 from collections.abc import Callable, Hashable, Iterator, Sequence
 from concurrent.futures import FIRST_EXCEPTION, ThreadPoolExecutor, wait
 from dataclasses import dataclass, field
+from functools import partial
 from typing import TypeVar
 
 import torch
@@ -41,6 +42,12 @@ from decentralized.workers.engines.row_layout import (
     place_constants,
     shell,
     ties_of,
+)
+from decentralized.workers.engines.shared_statistics import (
+    OfWorker,
+    SharedStatistics,
+    collect_means,
+    let_layers_measure,
 )
 from decentralized.workers.engines.step_batch import Batch
 
@@ -91,6 +98,8 @@ class Engine:
         devices.keep_freed_memory()
         # Parameters are handed in at every call, so the modules need no memory of their own.
         self._templates = {train: shell(self.model, train) for train in (True, False)}
+        self.sharing = SharedStatistics(self.model, self.layout) if self.layout.sharing else None
+        let_layers_measure(self._templates[True], self.batched)
         self._ties = ties_of(self.model)
         self._constants = constants_of(self.model)
         self.workers_a_chunk = self.vmap_chunk if self.batched else 1
@@ -229,15 +238,20 @@ class Engine:
         return drawn_by(batch.keys, batch.ids.shape[1], batch.first, self.batched)
 
     def each_worker(
-        self, one: Callable[[dict[str, Tensor], Tensor], tuple[Tensor, list[Tensor]]],
-        tensors: dict[str, Tensor], inputs_nB: Tensor,
+        self, one: OfWorker, tensors: dict[str, Tensor], inputs_nB: Tensor, further: dict[str, Tensor] | None = None
     ) -> tuple[Tensor, list[Tensor]]:
         """``one(tensors, inputs_B)`` of every worker of a chunk: a tensor and a list of tensors, all as [n, ...].
-        ``tensors`` are as :meth:`views` has them."""
+        ``tensors`` are as :meth:`views` has them. ``further`` ones [n, ...] come with all that :meth:`named` adds."""
+        if further:
+            tensors = {**tensors, **{name: tensor if self.batched else tensor[0] for name, tensor in further.items()}}
+            one = partial(self._with_all_names, one)
         if self.batched:
             return torch.vmap(one, randomness="different")(tensors, inputs_nB)
-        first, further = one(tensors, inputs_nB[0])
-        return first[None], [tensor[None] for tensor in further]
+        first, others = one(tensors, inputs_nB[0])
+        return first[None], [tensor[None] for tensor in others]
+
+    def _with_all_names(self, one: OfWorker, tensors: dict[str, Tensor], inputs: Tensor) -> tuple[Tensor, list[Tensor]]:
+        return one(self.named(tensors), inputs)
 
     def leaves(self, rows_nD: Tensor) -> list[Tensor]:
         """The chunk's parameters as :meth:`views` that require gradients. ``.data`` on purpose: the version
@@ -250,32 +264,41 @@ class Engine:
         with self.precision(inputs.device.type):
             return functional_call(self._module(train), self.named(tensors), (inputs,), tie_weights=False)
 
+    def measure(self, tensors: dict[str, Tensor], inputs: Tensor) -> tuple[Tensor, dict[str, Tensor]]:
+        """Outputs of ONE worker in training, and the statistics of the batch in the layers that share theirs."""
+        with collect_means() as means:
+            outputs = self.call(tensors, inputs, train=True)
+        return outputs, {**tensors, **means}
+
     def named(self, tensors: dict[str, Tensor]) -> dict[str, Tensor]:
         """The tensors of a row under all the names that a network has for them, and what no row holds."""
         if self._ties:
-            tensors = {**tensors, **{name: tensors[known] for name, known in self._ties.items()}}
+            tensors = {**{name: tensors[known] for name, known in self._ties.items()}, **tensors}
         if self._constants:
             row = next(iter(tensors.values()))
             if (row.device, row.dtype) not in self._constants_like:
                 self._constants_like[row.device, row.dtype] = place_constants(self._constants, row)
-            tensors = {**tensors, **self._constants_like[row.device, row.dtype]}
+            tensors = {**self._constants_like[row.device, row.dtype], **tensors}
         return tensors
 
     def outputs(self, parameters: list[Tensor], rows_nD: Tensor, inputs_nB: Tensor, train: bool) -> Tensor:
         """Outputs [n, B, C] of a chunk, with ``parameters`` as made by :meth:`leaves` and the float
         buffers of ``rows_nD``, which training-mode BatchNorm updates (``.data`` as in :meth:`leaves`)."""
-        names = [e.name for e in self.layout.parameters]
+        return self.apply(lambda t, x: (self.call(t, x, train), []), {}, parameters, rows_nD, inputs_nB, train)[0]
+
+    def apply(
+        self, one: OfWorker, further: dict[str, Tensor], parameters: list[Tensor], rows_nD: Tensor, inputs_nB: Tensor,
+        train: bool,
+    ) -> tuple[Tensor, list[Tensor]]:
+        """:meth:`each_worker` with the tensors of :meth:`outputs`, and with ``further`` ones [n, ...]."""
+        tensors = {e.name: tensor for e, tensor in zip(self.layout.parameters, parameters, strict=True)}
         if not self.batched:
             views = self.plain_views(self.layout.buffers, rows_nD)
             buffers = {e.name: view.data for e, view in zip(self.layout.buffers, views, strict=True)}
-            return self.call({**dict(zip(names, parameters, strict=True)), **buffers}, inputs_nB[0], train)[None]
+            return self.each_worker(one, {**tensors, **buffers}, inputs_nB, further)
         # vmap writes through dense tensors only, so BatchNorm works on copies that are written back.
         buffers = {e.name: e.view(rows_nD).data.contiguous() for e in self.layout.buffers}
-
-        def one(parameters: dict, buffers: dict, inputs: Tensor) -> Tensor:
-            return self.call({**parameters, **buffers}, inputs, train)
-
-        result = torch.vmap(one, randomness="different")(dict(zip(names, parameters, strict=True)), buffers, inputs_nB)
+        result = self.each_worker(one, {**tensors, **buffers}, inputs_nB, further)
         if train:
             for entry in self.layout.buffers:
                 view = entry.view(rows_nD)

@@ -23,6 +23,7 @@ from torch import Tensor, nn
 from decentralized.networks.frozen_parts import list_fixed_statistics, list_shared_tensors, set_mode
 from decentralized.networks.kernels import keep_weights_in_rows
 from decentralized.networks.pretrained import is_counter
+from decentralized.networks.shared_norms import list_shared_norms
 from decentralized.utils.errors import UsageError
 
 GPU_ALIGNMENT = 32  # floats: 128 bytes, a line of the cache
@@ -64,7 +65,8 @@ class RowLayout:
 
     ``RowLayout(model, channels_last, align)``; ``parameters`` and ``buffers`` are the entries in row order, which
     start at multiples of ``align``; ``P`` and ``D`` the floats of the first and of both, ``num_parameters`` and
-    ``num_floats`` without the gaps.
+    ``num_floats`` without the gaps. ``sharing``: what shared statistics keep beside the network's tensors
+    (shared_statistics.py). Gossip leaves the last ``own_floats`` of a row as they are.
     """
 
     def __init__(self, model: nn.Module, channels_last: bool = False, align: int = 1):
@@ -76,13 +78,22 @@ class RowLayout:
         self.align = align
         trained = [(name, tensor) for name, tensor in parameters if tensor.requires_grad]
         self.parameters, self.P = _entries(trained, 0, align, channels_last)
-        self.buffers, self.D = _entries(floats, self.P, align)
+        self.buffers, end = _entries(floats, self.P, align)
+        K = sum(len(layer.running_mean) for layer in list_shared_norms(model).values())
+        further = [("gossiped gradient", torch.empty(K)), ("own statistics", torch.empty(3 * K + 1))] if K else []
+        self.sharing, self.D = _entries(further, end, align)
+        self.own_floats = self.D - self.sharing[-1].offset if K else 0
         self.num_parameters = sum(e.numel for e in self.parameters)
-        self.num_floats = sum(e.numel for e in self.entries)
+        self.num_floats = sum(e.numel for e in self.entries + self.sharing)
 
     @property
     def entries(self) -> list[Entry]:
         return self.parameters + self.buffers
+
+    def keep_own(self, before: Tensor, mixed: Tensor) -> None:
+        """Put what each worker keeps for itself back into rows that gossip has mixed."""
+        if self.own_floats:
+            mixed[:, -self.own_floats :] = before[:, -self.own_floats :]
 
     def unfilled(self, like: Tensor) -> Tensor:
         """Memory for rows whose tensors will be filled: what lies between them is zero."""
@@ -125,7 +136,7 @@ class RowLayout:
             return matrix
         result = matrix.new_zeros(*matrix.shape[:-1], self.D if whole else self.P)
         offset = 0
-        for entry in self.entries if whole else self.parameters:
+        for entry in self.entries + self.sharing if whole else self.parameters:
             plain = Entry(entry.name, entry.shape, offset)
             entry.view(result).copy_(plain.view(matrix))
             offset += entry.numel
@@ -135,7 +146,7 @@ class RowLayout:
     def _places(self) -> Tensor:
         """Where each float of a canonical row is in a row [floats]. One gather is twice as fast as a copy a tensor."""
         row_D = torch.arange(self.D, dtype=torch.int32)
-        return torch.cat([e.view(row_D).reshape(-1) for e in self.entries])
+        return torch.cat([e.view(row_D).reshape(-1) for e in self.entries + self.sharing])
 
     @property
     def is_canonical(self) -> bool:

@@ -19,7 +19,7 @@ class Batch:
     """What one chunk trains on at one step: inputs [n, B, ...], targets [n, B, ...], weights [n, B]
     (0 on padding and on samples that are switched off), sizes [n] (samples, whatever their weight), ids [n, B].
     ``keys``: hashes [n] of (seed, worker, step), where the step draws random numbers. ``first``: where a part begins
-    in its batch."""
+    in its batch. ``worker_weights`` [n]: of the workers' losses, where statistics are shared."""
 
     inputs: Tensor
     targets: Tensor
@@ -28,6 +28,7 @@ class Batch:
     ids: Tensor
     keys: Tensor | None = None
     first: int = 0
+    worker_weights: Tensor | None = None
 
     def cut(self, parts: int) -> list[Batch]:
         """At most ``parts`` parts, as even as can be, whose losses add up to that of the whole."""

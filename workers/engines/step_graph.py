@@ -166,6 +166,7 @@ class FixedBatch:
             sizes=whole.sizes[part],
             ids=whole.ids[part, :size],
             keys=None if whole.keys is None else whole.keys[part],
+            worker_weights=None if whole.worker_weights is None else whole.worker_weights[part],
         )
 
 

@@ -24,7 +24,7 @@ PRUNINGS = Pruning("if", "auto"), Pruning("cascade", "0.6")
 def describe_team(folder):
     """Return the messages of the first owner, and the samples and results of each pruning."""
     tables = [make_animals(k).assign(fur=lambda rows: (rows.x > 3).map({True: "red", False: "grey"})) for k in range(3)]
-    team = train_team(folder, tables, f"{FLAGS} --dtype float64 --worker_weights equal")
+    team = train_team(folder, tables, f"{FLAGS} --dtype float64 --worker_weights equal --batches equal")
     agreed = sorted(path.name for path in (team.runs[0].path / "journal" / str(AGREE)).iterdir())
     sent = []
 

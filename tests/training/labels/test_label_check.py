@@ -75,7 +75,7 @@ def test_wrong_labels_of_every_part_come_first(tmp_path):
 @pytest.mark.slow
 def test_a_long_training_does_not_hide_wrong_labels(tmp_path):
     labels, is_wrong = flip(Y[:700], 0.15)
-    run = fit(tmp_path, (X[:700], labels), epochs=150, workers=2, wd=0.0)
+    run = fit(tmp_path, (X[:700], labels), epochs=150, workers=2, wd=0.0, batches="equal")
     table = run.check_labels(quiet=True)
     trained = table.query("part == 'train'")["sample"].to_numpy()
     assert (run.predict(X[trained]) == labels[trained])[is_wrong[trained]].mean() > 0.8  # it has memorized them

@@ -26,6 +26,12 @@ from tests.command import arguments, metrics, refused, same_tensors, train
 # flag -> [(a command line in which it does nothing, one in which it counts)], as far as they show a condition that
 # no other flag has shown, or are needed to show that the flag changes no result there
 EXAMPLES: dict[str, list[tuple[str, str]]] = {
+    "batches": [
+        ("--batches proportional --protocol fedavg", "--batches proportional"),
+        ("--batches proportional --num_workers 1", "--batches proportional"),
+    ],
+    "batch_norm": [("--batch_norm shared --aggregation median", "--batch_norm shared")],
+    "logit_adjustment": [("--logit_adjustment 1 --protocol local", "--logit_adjustment 1")],
     "history": [("--history 7", "--history 7 --dataset_name air")],
     "photo_augment": [("--photo_augment flip", "--photo_augment flip --dataset_name cifar10")],
     "horizon": [("--horizon 2", "--horizon 2 --dataset_name timeseries")],

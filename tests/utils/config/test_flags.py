@@ -47,7 +47,7 @@ def test_what_is_said_names_a_flag_as_it_is_documented(tmp_path, capsys):
 
 
 def test_a_choice_is_taken_back(recwarn):
-    assert parse(Config, ["--class-weights", "balanced", "--no-class-weights"], "") == Config()
+    assert parse(Config, ["--class-weights", "balanced", "--no-class-weights"], "") == parse(Config, [], "")
     assert not list(recwarn)
 
 

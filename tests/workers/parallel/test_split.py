@@ -226,7 +226,7 @@ def test_scores_of_a_split_run_are_those_of_the_whole(tmp_path):
     """Methods replay it unsplit."""
     flags = ("--engine", "threads", "--dtype", "float64", "--pruning_algorithm", "cascade", "--train_ratio", "0.8")
     folders = [
-        prune(tmp_path, *flags, name="whole"),
+        prune(tmp_path, *flags, "--batches", "equal", name="whole"),
         prune(tmp_path, *flags, "--stages", "2", "--microbatches", "1", name="split"),
     ]
     for name in ("over_stage1", "over_random"):

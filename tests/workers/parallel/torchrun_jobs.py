@@ -9,6 +9,10 @@ sys.path.insert(0, str(Path(__file__).parents[3]))
 
 ALGORITHMS = {  # (most of them over links that cross processes)
     "qg": dict(protocol="qg"),
+    "skew": dict(
+        model="cnn_quick", num_workers=5, batch_size=6, max_train=300, worker_weights="samples",
+        batches="proportional", batch_norm="shared", logit_adjustment=0.5,
+    ),
     "d2": dict(protocol="d2"),
     "tracking": dict(protocol="tracking", mode="exponential_one_peer"),
     "choco": dict(protocol="choco"),

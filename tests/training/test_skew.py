@@ -1,0 +1,292 @@
+"""The remedies for skew: proportional batches, shared statistics and adjusted logits, and the scores that follow."""
+
+import copy
+import csv
+
+import pytest
+import torch
+from safetensors.torch import load_file
+from torch import nn
+from torch.nn import functional as F
+
+import decentralized as dl
+from decentralized import main
+from decentralized.attribution.cascade import differentiate_run
+from decentralized.attribution.method import compute_objective
+from decentralized.data.core.batches import Batches
+from decentralized.training.core import skew
+from decentralized.training.core.skew import adjust_logits, size_batches
+from decentralized.training.grid import GridConfig, list_cells
+from decentralized.training.protocols import load_protocol
+from decentralized.utils.args import Config
+from decentralized.utils.config.parser import parse
+from decentralized.workers.engines.batch_widths import choose_widths
+from decentralized.workers.worker_vision import Fleet
+from tests.command import arguments, load, prune, refused, same_tensors, summary, train, train_until_killed
+from tests.runs import digits_job, finite_difference, recorded
+
+ALL = dict(batches="proportional", batch_norm="shared", logit_adjustment=0.5)
+PLAIN = ("equal", "local", 0)
+NETWORK = """
+from torch import nn
+
+def build(outputs, shape):
+    layers = [layer for _ in range(2) for layer in (nn.Linear(64, 64), nn.BatchNorm1d(64), nn.ReLU())]
+    return nn.Sequential(nn.Flatten(), *layers, nn.Linear(64, outputs))
+"""
+
+
+def make_job(**settings):
+    """Return 24 steps of three unequal workers, with a plain BatchNorm and one without scale and shift."""
+    torch.manual_seed(0)
+    network = nn.Sequential(
+        nn.Conv2d(1, 3, 3, stride=2), nn.BatchNorm2d(3), nn.Tanh(), nn.Flatten(),
+        nn.Linear(27, 6), nn.BatchNorm1d(6, affine=False), nn.Tanh(), nn.Linear(6, 10),
+    )  # fmt: skip
+    usual = dict(num_workers=3, alpha=0.3, max_train=90, batch_size=8, epochs=6, worker_weights="samples", mode="line")
+    return digits_job(network.double(), **usual | ALL | settings)
+
+
+def train_fleet(job):
+    fleet = job.make_fleet()
+    for _ in load_protocol(job.config).run(fleet, job):
+        pass
+    return fleet
+
+
+@pytest.fixture
+def own_network(tmp_path):
+    (tmp_path / "net.py").write_text(NETWORK)
+    return "--model", f"{tmp_path}/net.py:build", "--engine", "auto"
+
+
+# ---- batches --------------------------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize("seed", range(20))
+def test_one_epoch_draws_every_sample(seed):
+    draw = torch.Generator().manual_seed(seed)
+    lengths = (torch.rand(7, generator=draw) ** 4 * 900 + 1).long().tolist()
+    shards, B = torch.arange(sum(lengths)).split(lengths), 1 + 3 * seed
+    batches = Batches(list(shards), size_batches(lengths, B), seed)
+    steps = -(-sum(lengths) // (7 * B))
+    drawn = torch.cat([batches.ids(torch.full((7,), t)).flatten() for t in range(steps)])
+    assert drawn[drawn >= 0].unique().tolist() == list(range(sum(lengths)))
+    assert batches.sizes_N.double().mean() <= B + 4
+
+
+def test_equal_shards_keep_the_batch_size():
+    assert size_batches([162] * 7 + [161], 32).tolist() == [32] * 8
+
+
+def test_only_very_unequal_batches_get_chunks_of_their_own():
+    assert choose_widths([20, 32, 47], parameters=5000) == [47]
+    assert choose_widths([4] * 500 + [9000], parameters=5000) == [4, 9000]
+
+
+def test_a_sample_that_was_in_no_batch_has_no_score(tmp_path):
+    folder = prune(tmp_path, "--max_rounds", 1, "--stage", 1, "--pruning_algorithm", "if")
+    run = dl.open(folder)
+    scores = run.scores("if").dropna()
+    with (folder / "scores.csv").open(encoding="utf-8-sig") as file:
+        scored = [int(row["id"]) for row in csv.DictReader(file) if row["score_if"]]
+    assert scored == scores.index.tolist() and len(scored) == pytest.approx(4 * 32, abs=2)
+    assert run.scores("el2n").count() == 300  # which is no influence
+
+
+def test_an_absent_worker_skips_its_batches(monkeypatch):
+    job, drawn = digits_job(num_workers=4, batch_size=8, epochs=1, absent_workers=0.3, batches="proportional"), set()
+    make_batch = Fleet.batch
+    monkeypatch.setattr(Fleet, "batch", lambda *given: drawn.update((b := make_batch(*given)).ids[0].tolist()) or b)
+    train_fleet(job)
+    assert set(recorded(job).undrawn_ids.tolist()) == set(job.train_ids.tolist()) - drawn != set()
+
+
+@pytest.mark.slow
+def test_a_large_worker_alone_makes_whole_epochs(tmp_path):
+    flags = "--partition sizes --sizes 1 1 1 30 --max_train 1200 --epochs 5 --batches equal --compare_alone".split()
+    alone = summary(train(tmp_path, *flags).parent / "alone")
+    assert alone["worker_test_accuracy"][3] > 0.9
+
+
+# ---- the adjustment -------------------------------------------------------------------------------------------------
+
+
+def test_a_worker_with_the_shares_of_all_adjusts_nothing_even_if_classes_are_unequal():
+    targets_n = torch.tensor([0] * 90 + [1] * 10).repeat(3)
+    shards, val_ids = list(torch.arange(200).split(100)), torch.arange(200, 300)
+    assert adjust_logits(0.5, targets_n, shards, val_ids, torch.tensor([180, 20])).offsets.abs().max() < 1e-12
+
+    shards = [torch.arange(90), torch.arange(90, 200)]
+    row_n, offsets = adjust_logits(0.5, targets_n, shards, val_ids, torch.tensor([180, 20]))
+    assert offsets[0, 1].item() == pytest.approx(0.5 * torch.tensor(2 / 110 / 0.1).log().item())
+    assert not offsets[row_n[val_ids]].any()
+
+
+def test_scores_take_the_gradient_of_the_adjusted_loss():
+    job = make_job()
+    run, i = recorded(job), job.shards[1][:1]
+    rows_ND = run.final()
+    direction_NP = torch.randn(3, run.P, dtype=torch.float64)
+    network = job.engine.layout.attach(copy.deepcopy(job.model), rows_ND[1].clone()).eval()
+    inputs, labels = job.samples.plain(i)
+    logits_1C = network(inputs) + job.trained_samples.adjustment.offsets[1]
+    gradients = torch.autograd.grad(F.cross_entropy(logits_1C, labels), list(network.parameters()))
+    pairs = zip(job.engine.layout.parameters, gradients, strict=True)
+    expected = sum((entry.view(direction_NP[1]) * gradient).sum() for entry, gradient in pairs).item()
+    assert run.sample_products(rows_ND, direction_NP)[i].item() == pytest.approx(expected)
+    assert run.sample_products(rows_ND, direction_NP[None])[0, i].item() == pytest.approx(expected)
+
+    residuals_mC = run.last_layer(torch.tensor([0.0, 1.0, 0.0])).train_residuals
+    assert torch.allclose(residuals_mC[job.train_ids == i], logits_1C.softmax(1) - F.one_hot(labels, 10))
+
+
+# ---- shared statistics ----------------------------------------------------------------------------------------------
+
+
+def compute_plain_gradients(job, row_D, k, batch, share):
+    """Return worker k's gradients by the formulas, with r and d as constants."""
+    network = job.engine.layout.attach(copy.deepcopy(job.model), row_D.clone())
+    gossiped_K, own_U = (entry.view(row_D) for entry in job.engine.layout.sharing)
+    own_3K, x, first = own_U[:-1].view(3, -1), batch.inputs[0], 0
+    for layer in network:
+        if not isinstance(layer, nn.BatchNorm1d | nn.BatchNorm2d):
+            x = layer(x)
+            continue
+        channels, shape = slice(first, first + layer.num_features), (1, -1) + (1,) * (x.dim() - 2)
+        first = channels.stop
+        own_mean, own_variance, own_gradient = own_3K[:, channels]
+        deviation = (layer.running_var + layer.eps).sqrt()
+        r = ((own_variance + layer.eps).sqrt() / deviation).clamp(1 / 3, 3)
+        d = ((own_mean - layer.running_mean) / deviation).clamp(-3, 3)
+        push = share * job.worker_weights_N[k] * (own_gradient - gossiped_K[channels]) / deviation / x[:, 0].numel()
+        x.register_hook(push.view(shape).add)
+        x = F.batch_norm(x, None, None, training=True, eps=layer.eps) * r.view(shape) + d.view(shape)
+        x = x * layer.weight.view(shape) + layer.bias.view(shape) if layer.affine else x
+    loss = job.worker_weights_N[k] * F.cross_entropy(x + job.trained_samples.adjustment.offsets[k], batch.targets[0])
+    return torch.autograd.grad(loss, list(network.parameters()))
+
+
+@pytest.mark.parametrize("share", [0.0, 0.25])
+def test_the_gradient_is_that_of_autograd_with_constant_corrections(share, monkeypatch):
+    monkeypatch.setattr(skew, "choose_backward_share", lambda _: share)
+    job = make_job()
+    fleet = train_fleet(job)
+    batch = fleet.batch([2], *fleet.schedule(torch.full((3,), 24)))
+    expected = compute_plain_gradients(job, fleet.rows_RD[2], 2, batch, share)
+    other = compute_plain_gradients(job, fleet.rows_RD[2], 2, batch, 0.25 - share)
+    found = fleet._gradients(fleet.rows_RD[2:], batch).gradients
+    torch.testing.assert_close(list(found), list(expected), rtol=1e-6, atol=1e-9)
+    assert not torch.allclose(found[0], other[0], rtol=1e-3)
+
+
+def test_gossip_mixes_all_but_a_workers_own_statistics():
+    rows_ND = train_fleet(job := make_job(mode="all")).rows_RD
+    own = job.engine.layout.own_floats
+    assert own == 3 * 9 + 1 and torch.allclose(rows_ND[0, :-own], rows_ND[1, :-own])
+    assert not torch.allclose(rows_ND[0, -own:], rows_ND[1, -own:], atol=0.01)
+
+
+@pytest.mark.fast_cases(1)
+@pytest.mark.parametrize("settings", [
+    {}, {"protocol": "qg"}, {"optimizer": "adamw", "lr": 0.01, "eps": 1e-3}, {"engine": "vmap"},
+])  # fmt: skip
+def test_cascade_is_the_derivative_of_a_retraining(settings):
+    job = make_job(**settings)
+    run = recorded(job)
+    _, gradient_ND = compute_objective(run, run.final(), "nodes")
+    slopes_n = differentiate_run(run, gradient_ND)
+    for shard in job.shards[:2]:
+        assert slopes_n[shard[0]].item() == pytest.approx(finite_difference(job, int(shard[0])), rel=1e-4)
+    torch.testing.assert_close(differentiate_run(run, torch.stack([gradient_ND, -gradient_ND]))[1], -slopes_n)
+
+
+@pytest.mark.parametrize("settings", [{"engine": "threads", "threads": 2}, {"engine": "vmap"}])
+def test_all_engines_train_alike(settings):
+    torch.testing.assert_close(train_fleet(make_job(**settings)).rows_RD, train_fleet(make_job()).rows_RD)
+
+
+class TimeFirstNorm(nn.BatchNorm1d):
+    def forward(self, x):
+        return super().forward(input=x.transpose(1, 2)).transpose(1, 2)
+
+
+class Transpose(nn.Module):
+    def forward(self, x):
+        return x.transpose(1, 2)
+
+
+def test_a_subclass_may_rearrange_its_input():
+    rows = []
+    for norm in ([TimeFirstNorm(8)], [Transpose(), nn.BatchNorm1d(8), Transpose()]):
+        torch.manual_seed(0)
+        network = nn.Sequential(nn.Flatten(1, 2), nn.Linear(8, 8), *norm, nn.Flatten(), nn.Linear(64, 10))
+        rows.append(train_fleet(digits_job(network.double(), num_workers=2, batch_size=8, epochs=1, **ALL)).rows_RD)
+    torch.testing.assert_close(*rows)
+
+
+@pytest.mark.slow
+def test_trained_statistics_are_not_replaced_by_the_first_batch(tmp_path, own_network):
+    weights = train(tmp_path, *own_network, "--epochs", 10) / "model.safetensors"
+    further = train(tmp_path, *own_network, "--weights", weights, "--max_rounds", 1, "--alpha", 0.1, name="further")
+    before, after = (load_file(path) for path in (weights, further / "model.safetensors"))
+    for name in [name for name in before if name.endswith("running_var")]:
+        assert (after[name] > 0.85 * before[name]).all()
+
+
+@pytest.mark.slow
+def test_workers_with_one_class_each_learn_with_batch_norm(tmp_path, own_network):
+    flags = *own_network, *"--partition shards --shards_per_worker 1 --num_workers 10 --max_train 1200".split()
+    shared = summary(train(tmp_path, *flags, "--epochs", 30))["test_accuracy"]
+    local = summary(train(tmp_path, *flags, "--epochs", 30, "--batch_norm", "local", name="local"))["test_accuracy"]
+    assert shared > 0.8 and local < 0.6
+
+
+@pytest.mark.slow
+def test_a_run_resumes_and_stores_an_ordinary_network(tmp_path, own_network, capsys):
+    flags = *own_network, "--logit_adjustment", 0.5, "--batch_size", 8, "--no-quiet"
+    train_until_killed(tmp_path, 25, *flags)
+    assert "skew      --batches proportional --batch_norm shared --logit_adjustment 0.5" in capsys.readouterr().err
+    assert main.main(["--results_dir", str(tmp_path), "--run_name", "run", "--resume"]) == 0
+    stage, again = tmp_path / "run/stage1", ["--results_dir", str(tmp_path), "--run_name", "again"]
+    assert main.main(["--config", str(stage / "config.json"), *again]) == 0
+    assert same_tensors(stage / "model.safetensors", tmp_path / "again/stage1/model.safetensors")
+    exec(NETWORK, namespace := {})
+    names = [name for name in namespace["build"](10, ()).state_dict() if "num_batches" not in name]
+    assert len(load_file(stage / "model.safetensors")) == len(names)
+
+
+@pytest.mark.slow
+def test_every_method_scores_a_run_with_all_remedies(tmp_path, own_network):
+    flags = *own_network, "--logit_adjustment", 0.5, "--batch_size", 8, "--epochs", 3, "--dice_hops", 2
+    folder = prune(tmp_path, *flags, "--audit", "--audit_groups", 6, "--methods", "if", "dice", "delete", "cascade")
+    assert set(load(folder / "audit.json")["methods"]) >= {"if", "delete", "cascade"}
+
+
+# ---- the defaults ---------------------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize(("flags", "expected"), [
+    ("--model mlp", ("proportional", "shared", 0)),
+    ("--model cnn_quick", ("proportional", "shared", 0.5)),
+    ("--model cnn_quick --mode all", ("proportional", "shared", 0)),
+    ("--model resnet18", ("proportional", "shared", 0)),
+    ("--model mlp --recipe skewed", ("proportional", "shared", 0.5)),
+    ("--model cnn_quick --aggregation median", ("proportional", "local", 0.5)),
+    ("--model cnn_quick --protocol fedavg", PLAIN),
+    ("--model cnn_quick --num_workers 1", PLAIN),
+    ("--model mlp --dp_noise 1", PLAIN),
+])  # fmt: skip
+def test_the_defaults(flags, expected):
+    config = parse(Config, flags.split(), "")
+    assert (config.batches, config.batch_norm, config.logit_adjustment) == expected
+
+
+def test_private_training_refuses_them(tmp_path, capsys):
+    words = arguments(tmp_path, "--dp_noise", "1", "--batches", "proportional")
+    assert "--batches has no effect" in refused(capsys, main.main(words))
+
+
+def test_the_cells_of_a_grid_use_the_same_ones():
+    _, cells = list_cells("--model cnn_quick --protocol gossip fedavg".split(), GridConfig)
+    assert {(cell.config.batches, cell.config.batch_norm, cell.config.logit_adjustment) for cell in cells} == {PLAIN}

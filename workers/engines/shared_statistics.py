@@ -1,0 +1,185 @@
+"""BatchNorm with the statistics of all workers (--batch_norm shared).
+
+A batch of few classes loses these classes when it is normalized by its own mean. So each worker keeps two running means
+and variances: its own, and a pair that is gossiped with the parameters. The gossiped pair is the layer's ordinary one,
+which predictions use. A step normalizes by the batch, and corrects the result before the layer's scale and shift:
+
+    y = normalized * r + d
+    r = own deviation / gossiped deviation,   d = (own mean - gossiped mean) / gossiped deviation
+
+The gradient takes r and d as constants. So far this is batch renormalization (Ioffe 2017), with the worker's running
+statistics in the place of the batch's.
+
+BatchNorm's backward pass also removes the batch's mean gradient, which under skew is the signal of the worker's
+classes. So that gradient, dL/dd, has an own and a gossiped running mean too. A share of their difference is put back:
+
+    gradient of the layer's input += share * (own - gossiped) / gossiped deviation / values of the channel
+
+That is the gradient of a linear term in the input's mean, which is added to the loss.
+
+All of this state lies in the worker's row, so checkpoints, replays and adjoints carry it. A step maps the row's
+statistics to new ones by differentiable operations, and ``cascade`` differentiates that map.
+
+Legend: n workers of a chunk, K channels of all layers, S floats of a row behind its parameters, U those that a step
+updates, B batch, C outputs.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import threading
+from collections.abc import Callable, Iterator, Sequence
+from typing import NamedTuple
+
+import torch
+from torch import Tensor, nn
+from torch.nn.modules.batchnorm import _BatchNorm
+
+from decentralized.networks.shared_norms import list_shared_norms
+from decentralized.workers.engines.row_layout import RowLayout
+
+MOMENTUM = 0.1  # of all running means; with more, the gossiped ones follow a worker's own classes
+LARGEST = 3.0  # of r, 1 / r and |d|
+FIRST_STEP, LAST_STEP = 10, 20  # the corrections are faded in between these, once the running means have settled
+
+Tensors = dict[str, Tensor]
+# A worker's forward pass in training. It returns the outputs, and the batch's statistics by the names of their buffers.
+Measure = Callable[[Tensors, Tensor], tuple[Tensor, Tensors]]
+# A function of one worker's tensors and inputs, and what applies it to a chunk whose workers have further tensors.
+OfWorker = Callable[[Tensors, Tensor], tuple[Tensor, list[Tensor]]]
+EachWorker = Callable[[OfWorker, Tensors], tuple[Tensor, list[Tensor]]]
+
+_collected = threading.local()
+
+
+class SharedStep(NamedTuple):
+    """Hold the gradients of a chunk's parameters, its losses [n], and the new values [n, U] of its statistics."""
+
+    gradients: Sequence[Tensor]
+    loss_n: Tensor
+    updated_nU: Tensor
+
+
+class SharedStatistics:
+    """Make the steps of a network whose layers of BatchNorm share their statistics."""
+
+    def __init__(self, model: nn.Module, layout: RowLayout):
+        layers = list_shared_norms(model)
+        self.names = list(layers)
+        self.backward_share = vars(layers[self.names[0]])["backward_share"]
+        offsets = {entry.name: entry.offset - layout.P for entry in layout.buffers}
+        self.sizes = [len(layer.get_buffer("running_mean")) for layer in layers.values()]
+        places = [
+            offsets[f"{name}.{kind}"] + torch.arange(size)
+            for kind in ("running_mean", "running_var")
+            for name, size in zip(self.names, self.sizes, strict=True)
+        ]
+        places += [entry.offset - layout.P + torch.arange(entry.numel) for entry in layout.sharing]
+        eps_K = torch.tensor([layer.eps for layer in layers.values()]).repeat_interleave(torch.tensor(self.sizes))
+        self._constants = {torch.device("cpu"): (torch.cat(places), eps_K)}
+
+    def locate(self, device: torch.device) -> tuple[Tensor, Tensor]:
+        """Return the places [U] of the gossiped means, the own means and the count of steps, and each channel's eps."""
+        if device not in self._constants:
+            places_U, eps_K = self._constants[torch.device("cpu")]
+            self._constants[device] = places_U.to(device), eps_K.to(device)
+        return self._constants[device]
+
+    def trust_statistics(self, rows_nD: Tensor, P: int) -> None:
+        """Let rows with trained statistics begin with these as their own, instead of with those of the first batch."""
+        places_U, eps_K = self.locate(rows_nD.device)
+        K = len(eps_K)
+        values_nU = rows_nD.new_zeros(len(rows_nD), len(places_U))
+        values_nU[:, : 2 * K] = values_nU[:, 3 * K : 5 * K] = rows_nD[:, P + places_U[: 2 * K]]
+        values_nU[:, -1] = FIRST_STEP
+        rows_nD[:, P + places_U] = values_nU
+
+    def differentiate(
+        self, each_worker: EachWorker, measure: Measure, compute_loss: Callable[[Tensor], Tensor],
+        parameters: Sequence[Tensor], statistics_nS: Tensor, weights_n: Tensor, create_graph: bool = False,
+    ) -> SharedStep:  # fmt: skip
+        """Return a step's gradients and statistics. ``weights_n``: of the workers' losses."""
+        places_U, eps_K = self.locate(statistics_nS.device)
+        means_nU, steps_n1 = statistics_nS.index_select(1, places_U).split([6 * len(eps_K), 1], 1)
+        means_n23K = means_nU.unflatten(1, (2, 3, -1))  # gossiped and own; of the input, its variance and the gradient
+        gossiped_n3K, own_n3K = means_n23K.unbind(1)
+        weights_n1 = weights_n[:, None]
+
+        # 1. The corrections.
+        fade_n1 = ((steps_n1 - FIRST_STEP) / (LAST_STEP - FIRST_STEP)).clamp(0, 1)
+        deviation_nK, own_deviation_nK = (means_n23K[:, :, 1] + eps_K).sqrt().unbind(1)
+        d_nK, _, push_nK = ((own_n3K - gossiped_n3K) / deviation_nK[:, None]).unbind(1)
+        r_nK = 1 + fade_n1 * ((own_deviation_nK / deviation_nK).clamp(1 / LARGEST, LARGEST) - 1)
+        d_nK = (fade_n1 * d_nK.clamp(-LARGEST, LARGEST)).requires_grad_()
+        push_nK = self.backward_share * fade_n1 * weights_n1 * push_nK
+
+        # 2. The gradients.
+        def run_worker(tensors: Tensors, inputs_B: Tensor) -> tuple[Tensor, list[Tensor]]:
+            outputs_BC, of_batch = measure(self.correct_layers(tensors), inputs_B)
+            kinds = ("running_mean", "running_var")
+            return outputs_BC, [torch.cat([of_batch[f"{name}.{kind}"] for name in self.names]) for kind in kinds]
+
+        outputs_nBC, (mean_nK, variance_nK) = each_worker(run_worker, {"/r": r_nK, "/d": d_nK})
+        loss_n = compute_loss(outputs_nBC)
+        total = loss_n.sum() + (push_nK * mean_nK).sum()
+        *gradients, gradient_nK = torch.autograd.grad(
+            total, [*parameters, d_nK], create_graph=create_graph, materialize_grads=True
+        )
+
+        # 3. The running means. They begin as plain means, and a worker moves the gossiped ones by its weight.
+        with torch.set_grad_enabled(create_graph):
+            steps_n1 = steps_n1 + 1
+            rate_n1 = steps_n1.reciprocal().clamp(min=MOMENTUM)
+            rates_n21 = torch.stack([(rate_n1 * weights_n1).clamp(max=1), rate_n1], 1)
+            batch_n13K = torch.stack([mean_nK, variance_nK, gradient_nK / weights_n1], 1)[:, None]
+            new_n23K = torch.lerp(means_n23K, batch_n13K.to(means_n23K.dtype), rates_n21[..., None])
+            shift_n2K = batch_n13K[:, :, 0] - means_n23K[:, :, 0]
+            new_n23K[:, :, 1] += rates_n21 * (1 - rates_n21) * shift_n2K.square()  # as in the variance of a mixture
+            updated_nU = torch.cat([new_n23K.flatten(1), steps_n1.clamp(max=LAST_STEP)], 1)
+        return SharedStep(gradients, loss_n.detach(), updated_nU)
+
+    def correct_layers(self, tensors: Tensors) -> Tensors:
+        """Return a worker's tensors with r and d in the scale and the shift of each layer."""
+        tensors = dict(tensors)
+        r_K, d_K = tensors.pop("/r"), tensors.pop("/d")
+
+        def join(kind: str, missing: float) -> Tensor:
+            found = zip([tensors.get(f"{name}.{kind}") for name in self.names], self.sizes, strict=True)
+            return torch.cat([r_K.new_full([size], missing) if tensor is None else tensor for tensor, size in found])
+
+        scale_K, shift_K = join("weight", 1.0), join("bias", 0.0)
+        corrected = (scale_K * r_K).split(self.sizes), torch.addcmul(shift_K, scale_K, d_K).split(self.sizes)
+        for name, scale, shift in zip(self.names, *corrected, strict=True):
+            tensors[f"{name}.weight"], tensors[f"{name}.bias"] = scale, shift
+        return tensors
+
+
+class MeasuringNorm(_BatchNorm):
+    """Keep the mean of what is normalized. A user's subclass may rearrange its input before it gets here."""
+
+    buffer_name: str
+    is_batched: bool
+
+    def forward(self, input: Tensor) -> Tensor:
+        """Normalize as usual. The gradient of a sum takes no memory, unlike that of a mean."""
+        if hasattr(_collected, "means") and (input.requires_grad or self.is_batched):  # vmap hides requires_grad
+            total_K = input.sum([0, *range(2, input.dim())])
+            _collected.means[self.buffer_name] = total_K * (input.shape[1] / input.numel())
+        return super().forward(input)
+
+
+def let_layers_measure(template: nn.Module, is_batched: bool) -> None:
+    """Let the sharing layers of a network in training leave the batch's statistics in the place of the running ones."""
+    for name, layer in list_shared_norms(template).items():
+        layer.__class__ = type(type(layer).__name__, (type(layer), MeasuringNorm), {})
+        vars(layer).update(momentum=1.0, buffer_name=f"{name}.running_mean", is_batched=is_batched)
+
+
+@contextlib.contextmanager
+def collect_means() -> Iterator[Tensors]:
+    """Yield the means of the layers' inputs with their gradients, by the names of their buffers."""
+    _collected.means = {}
+    try:
+        yield _collected.means
+    finally:
+        del _collected.means
