@@ -2,7 +2,6 @@
 
     python -m benchmarks.learning.photo_defaults --cifar FOLDER --studies parts      the parts of the ResNets' recipe
     python -m benchmarks.learning.photo_defaults --cifar FOLDER --studies crops      from which length on crops pay
-    python -m benchmarks.learning.photo_defaults --cifar FOLDER --studies skew       remedies for skewed shards
 
 The first two choose on validation images. The last has other seeds, and reports test images. Unless a row says
 otherwise, eight workers on a ring learn 5,000 images at alpha 0.8.
@@ -48,15 +47,6 @@ LENGTHS = {  # the network and its epochs, with the seeds
     ("thin", 20): CHOOSING_SEEDS[:1],
 }
 THIN = "--model thin --epochs 4"
-SKEW_SEEDS = (11, 12, 13)
-SKEW_IMAGES = 8000
-REMEDIES = (
-    "--partition iid",
-    "--alpha 0.1",
-    "--alpha 0.1 --protocol d2",
-    "--alpha 0.1 --protocol d2 --lr 0.1",
-    "--alpha 0.1 --recipe skewed",
-)
 
 
 def compare_parts(train: Train) -> Report:
@@ -79,16 +69,7 @@ def compare_augmentations(train: Train) -> Report:
         yield [model, epochs, len(seeds), *cells]
 
 
-def compare_remedies(train: Train) -> Report:
-    """Yield the test accuracies of cnn_quick with its own defaults."""
-    yield Table(["flags", "mean", "by seed"])
-    for flags in REMEDIES:
-        runs = repeat(train, Training(f"--model cnn_quick {flags}", SKEW_IMAGES), SKEW_SEEDS)
-        by_seed = ", ".join(f"{100 * run.test:.1f}" for run in runs)
-        yield [flags, format_mean(run.test for run in runs), by_seed]
-
-
-STUDIES = {"parts": compare_parts, "crops": compare_augmentations, "skew": compare_remedies}
+STUDIES = {"parts": compare_parts, "crops": compare_augmentations}
 
 
 class Options(OwnOptions):
