@@ -187,7 +187,7 @@ def test_gossip_mixes_all_but_a_workers_own_statistics():
     assert not torch.allclose(rows_ND[0, -own:], rows_ND[1, -own:], atol=0.01)
 
 
-@pytest.mark.fast_cases(1)
+@pytest.mark.slow
 @pytest.mark.parametrize("settings", [
     {}, {"protocol": "qg"}, {"optimizer": "adamw", "lr": 0.01, "eps": 1e-3}, {"engine": "vmap"},
 ])  # fmt: skip

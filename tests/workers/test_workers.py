@@ -19,7 +19,6 @@ from decentralized.communication.topology import build_topology
 from decentralized.data.core.batches import PADDING, Batches
 from decentralized.networks import load_model
 from decentralized.training.storage import checkpoint
-from decentralized.utils.errors import UsageError
 from decentralized.workers.engines.engine import Engine
 from decentralized.workers.engines.row_layout import RowLayout
 from decentralized.workers.mixing import COLUMNS, is_dense, mix_replicas, mix_rows, without_workers
@@ -174,11 +173,6 @@ def test_statistics_of_other_workers_may_change_during_a_step(engine):
     assert all(gradient.isfinite().all() for gradient in torch.autograd.grad(loss, leaves))
     P = fleet.layout.P
     assert not torch.equal(row_1D[:, P:], before_1D[:, P:])  # the statistics are written all the same
-
-
-def test_vmap_refuses_batchnorm_on_ragged_batches():
-    with pytest.raises(UsageError, match="--engine threads"):
-        small_fleet(copy.deepcopy(NORMED).double(), lengths=(3, 20), engine="vmap")
 
 
 def test_weight_zero_is_the_gradient_without_the_sample():

@@ -14,6 +14,7 @@ import logging
 import shlex
 import signal
 import sys
+import time
 from collections.abc import Callable, Iterator, Sequence
 from importlib.util import find_spec
 from pathlib import Path
@@ -83,6 +84,8 @@ def texts(
             for _ in futures:
                 if cluster.startswith("slurm:"):
                     client.cluster.wait_until(ended.has_ready)
+                elif cluster.startswith("local:"):
+                    wait_with_workers(client, int(cluster.removeprefix("local:")), ended.has_ready)
                 yield next(ended)
 
         def list_ended() -> Iterator[Any]:
@@ -121,6 +124,18 @@ def texts(
         raise UsageError(f"--cluster {cluster}: {problem}. Finished tasks are kept; run the same command to continue.")
 
 
+def wait_with_workers(client: Client, count: int, is_ready: Callable[[], bool]) -> None:
+    """Wait for a result of local workers. Start new ones if all are gone, since Dask's own restart can fail."""
+    last_seen = time.monotonic()
+    while not is_ready():
+        time.sleep(0.02)
+        if client.cluster.scheduler.workers:
+            last_seen = time.monotonic()
+        elif time.monotonic() - last_seen > 2 * SECONDS_FOR_WORKERS:
+            client.cluster.scale(len(client.cluster.worker_spec) + count)  # it still counts the dead ones
+            last_seen = time.monotonic()
+
+
 @contextlib.contextmanager
 def connected(cluster: str, memory_gb: float = 0) -> Iterator[Client]:
     """``local:K`` starts K single-threaded processes here, which only this process can reach; ``slurm:K`` keeps K jobs
@@ -149,7 +164,7 @@ def connected(cluster: str, memory_gb: float = 0) -> Iterator[Client]:
         ):
             close_web_servers(client)
             yield client
-            with contextlib.suppress(TimeoutError):  # Dask fails if it closes while a killed worker restarts
+            with contextlib.suppress(OSError):  # Dask fails if it closes while a killed worker restarts
                 client.wait_for_workers(worker_count, timeout=SECONDS_FOR_WORKERS)
         return
     if cluster.startswith("slurm:"):

@@ -179,10 +179,10 @@ def _read(data: Any, label_column: str | None) -> tuple[Arrays, pd.Index, np.nda
         given_inputs=(unchanged[0], unchanged[1]), has_given_test=len(gathered.parts) > 1,
     )  # fmt: skip
     if related is not None:
-        digest_n = torch.from_numpy(related.digest_R)[train_ids]
+        digest_n = torch.tensor(related.digest_R)[train_ids]
         arrays = replace(arrays, digest_n=digest_n, notes=(*arrays.notes, *related.notes))
     if related is not None and related.group_R is not None and test_ids is not None:
-        group_k = torch.from_numpy(related.group_R)
+        group_k = torch.tensor(related.group_R)
         arrays = replace(arrays, group_n=group_k[train_ids], test_group_m=group_k[test_ids])
     if owner_k is not None:
         arrays = replace(

@@ -284,7 +284,8 @@ def test_the_sums_leave_once_for_each_judge_and_its_path_never(team, monkeypatch
     team.finish(ask(**RELABEL), ask(**copied), ask({}, share="0.7", check_with=JUDGE), watch=keep_message)
     assert count_sums() == 1 and disclosure.RISK_OF_JUDGE in capsys.readouterr().err
     assert not any(word in message for _, message in sent for word in (b"secret", b"made-up", b"copy"))
-    fields = Counter(name for _, message in sent if message.startswith(b'{"') for name in json.loads(message))
+    records = [message for _, message in sent if message.startswith(b'{"') and message.isascii()]  # masks are random
+    fields = Counter(name for message in records for name in json.loads(message))
     assert set(fields) == {"flags", "has_checked_samples", "has_scores", "is_current", "has_features", "samples"}
     removed = pd.read_csv(team.runs[2].path / "pruning_if_0.7_by_made-up/removed.csv")
     assert (removed.reason != "beyond the share").sum() >= 12

@@ -260,7 +260,7 @@ def test_different_runs_have_different_names(tmp_path):
     names = [name_run(Config(**s)) for s in settings]
     assert len(set(names)) == len(names)
     assert all(len(name) < 200 and not set(name) & set("/: \\") for name in names)
-    assert names[0] == "digits_cnn_ring8_dirichlet0.8_seed0"
+    assert names[0] == "digits_cnn_ring8_dirichlet0.8_batchesequal_batch_normlocal_seed0"
 
 
 # ---- small things that went wrong ---------------------------------------------------------------------------
