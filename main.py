@@ -27,6 +27,11 @@ from pathlib import Path
 from typing import Any
 
 from decentralized.flag_check import has_pruning_flag
+from decentralized.storage import sentences
+from decentralized.storage.folder_reader import RunFolder
+from decentralized.storage.owner_results import OwnerGains
+from decentralized.storage.run_result import Result
+from decentralized.storage.stopwatch import time_command
 from decentralized.training.grid import has_several_values
 from decentralized.training.runner import check_same_command, train_seeds
 from decentralized.training.setup.execution import find_device
@@ -35,11 +40,6 @@ from decentralized.training.storage.run_folder import describe_progress, find_ru
 from decentralized.training.train_alone import read_baseline, train_baselines, wants_baseline
 from decentralized.utils.args import Config
 from decentralized.utils.config.parser import make_config, read_flags
-from decentralized.utils.stored import sentences
-from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.owner_results import OwnerGains
-from decentralized.utils.stored.run_result import Result
-from decentralized.utils.stored.stopwatch import time_command
 from decentralized.visualization.reading.alone_comparison import choose_comparison, describe_alone_comparison
 from decentralized.workers.parallel import distributed
 

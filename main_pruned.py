@@ -32,22 +32,22 @@ from decentralized.pruning.jobs.scoring_only import print_stage1
 from decentralized.pruning.jobs.seed_loop import run_seeds
 from decentralized.pruning.retraining import train_and_compare
 from decentralized.pruning.stage2.stage2_record import Origin, Stage2
+from decentralized.scoring.audit import print_flipped_labels
+from decentralized.scoring.method_limits import needs_training
+from decentralized.scoring.reliability import introduce_pruning
+from decentralized.scoring.score_cache import load_pruning_scores
+from decentralized.scoring.stage1 import open_stage1, run_stage1
+from decentralized.storage.stopwatch import time_command
 from decentralized.training.grid import has_several_values
-from decentralized.training.scoring.audit import print_flipped_labels
-from decentralized.training.scoring.method_limits import needs_training
-from decentralized.training.scoring.reliability import introduce_pruning
-from decentralized.training.scoring.score_cache import load_pruning_scores
-from decentralized.training.scoring.stage1 import open_stage1, run_stage1
 from decentralized.utils.config.parser import make_parser, read_flags
 from decentralized.utils.config.pruning_flags import PruningConfig
-from decentralized.utils.stored.stopwatch import time_command
 
 
 @command
 def main(argv: list[str]) -> int:
     """Run the command ``python main_pruned.py`` with the flags in ``argv``."""
     if has_several_values(argv, PruningConfig):
-        from decentralized.pruning.experiment.pruning_grid import run_experiment
+        from decentralized.experiments.pruning_grid import run_experiment
 
         with time_command(None, is_quiet="--quiet" in argv):
             return run_experiment(make_parser(PruningConfig, __doc__).spell_flags(argv))

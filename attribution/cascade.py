@@ -47,9 +47,9 @@ from torch import Tensor
 from decentralized.attribution.adjoint import Adjoint, Products, backpropagate_round_end, backpropagate_step
 from decentralized.attribution.method import Limits, Memory, Method, Options, compute_objective
 from decentralized.attribution.trajectory import Trajectory
+from decentralized.storage.tensor_files import Unfinished
 from decentralized.utils.process.devices import send
 from decentralized.utils.process.progress import Progress, ignored
-from decentralized.utils.stored.tensor_files import Unfinished
 
 REMOVED = 0.05  # the share of the samples whose predicted removal is compared with the loss itself
 STEP_BACK = 3  # the cost of a step back in steps of the training; each is replayed once as well (ticks of the bar)

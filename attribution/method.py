@@ -78,7 +78,7 @@ class Memory(NamedTuple):
 
 
 class Limits(NamedTuple):
-    """Say where a method can score, and where its scores predict retraining (training/scoring/method_limits.py)."""
+    """Say where a method can score, and where its scores predict retraining (scoring/method_limits.py)."""
 
     needs_derivative: bool = True  # of the training: linear rounds, a usual optimizer and no privacy noise
     needs_classes: bool = False

@@ -1,6 +1,6 @@
 """The interface to a training run: its states, its steps and their derivatives.
 
-``training.scoring.recorded_run`` implements it. Attribution methods know neither networks nor data sets, and take every
+``scoring.recorded_run`` implements it. Attribution methods know neither networks nor data sets, and take every
 algorithm whose rounds are local steps and linear maps (:mod:`communication.linear_round`).
 
 Legend: N workers, P trainable floats, D floats a row (parameters, then BatchNorm statistics), S = D - P, B batch,
@@ -18,8 +18,8 @@ from scipy import sparse
 from torch import Tensor, nn
 
 from decentralized.communication.linear_round import Coefficient, LinearRound
+from decentralized.storage.tensor_files import Unfinished
 from decentralized.utils.process.progress import Progress, ignored
-from decentralized.utils.stored.tensor_files import Unfinished
 
 
 @dataclass(frozen=True)

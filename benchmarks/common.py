@@ -19,9 +19,9 @@ from typing import Any, TypeVar
 import psutil
 import torch
 
+from decentralized.storage.provenance import provenance
 from decentralized.utils.process.machine import cores, memory
 from decentralized.utils.statistics import mean_interval
-from decentralized.utils.stored.provenance import provenance
 
 K = TypeVar("K")
 T = TypeVar("T")

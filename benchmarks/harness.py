@@ -168,7 +168,7 @@ def publish_report(report: Report, options: OwnOptions) -> None:
         if not isinstance(part, dict):
             printer.print_part(part)
         elif (path := options.list_values()["out"]) is not None:
-            from decentralized.utils.stored.run_files import write_json
+            from decentralized.storage.run_files import write_json
 
             write_json(path, part)
 

@@ -7,7 +7,7 @@ from pathlib import Path
 import numpy as np
 import pandas as pd
 
-from decentralized.training.scoring.stage1 import Stage1
+from decentralized.scoring.stage1 import Stage1
 from decentralized.utils.errors import UsageError
 
 VALIDATION, TEST = 50, 200  # of each class

@@ -10,8 +10,8 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import TypeVar
 
+from decentralized.storage.run_files import read_json, write_json
 from decentralized.utils.errors import UsageError
-from decentralized.utils.stored.run_files import read_json, write_json
 
 Value = TypeVar("Value")
 

@@ -16,10 +16,10 @@ import torch
 from decentralized.data.core.arrays import Arrays, Copies, Owners
 from decentralized.data.core.file_search import files_under
 from decentralized.data.tasks.task import task_of
+from decentralized.storage.tensor_files import PRIVATE, read_tensor_file, write_tensor_file
 from decentralized.utils.digest import digest_json
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.notes import Note, NoteKind, get_fact, get_kind
-from decentralized.utils.stored.tensor_files import PRIVATE, read_tensor_file, write_tensor_file
 
 CACHE_VERSION = "20"  # raise it when a reader gives other samples or another order, or the cache holds something else
 TENSORS = ("inputs_n", "targets_n", "test_inputs_m", "test_targets_m")

@@ -141,8 +141,8 @@ def _out(name: str, folder: Path) -> Path:
 def _claim(out: Path, settings: dict[str, object]) -> None:
     """Bind the folder to the command; what a kill has left half written goes. Raises UsageError where the folder holds
     anything else than what this very command has made."""
+    from decentralized.storage.run_files import read_json, write_json
     from decentralized.utils.process.lock import NAME
-    from decentralized.utils.stored.run_files import read_json, write_json
 
     if (out / SETTINGS).exists():
         then = read_json(out / SETTINGS)

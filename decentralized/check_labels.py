@@ -24,14 +24,18 @@ import argparse
 from pathlib import Path
 
 from decentralized.flag_check import read_label_flags
+from decentralized.labels.record_store import load_record
+from decentralized.labels.refit.checked_judgement import can_refit
 from decentralized.pruning.jobs.cleaned_run import count_suspects
 from decentralized.pruning.jobs.correcting import publish_check
 from decentralized.pruning.jobs.publishing import publish_report
 from decentralized.pruning.outputs.judge_advice import advise_judge_network
 from decentralized.pruning.outputs.removal_reasons import publish_checked_data
-from decentralized.training.labels.record_store import load_record
-from decentralized.training.labels.refit.checked_judgement import can_refit
-from decentralized.training.scoring.stage1 import open_finished_run
+from decentralized.scoring.stage1 import open_finished_run
+from decentralized.storage.cleaned_files import find_latest
+from decentralized.storage.folder_reader import RunFolder
+from decentralized.storage.sentences import DRAWING
+from decentralized.storage.stage_folders import seeds_or_stage
 from decentralized.training.storage.resolve import find_pruning_folder
 from decentralized.training.storage.run_folder import lock_run_folder
 from decentralized.utils.config.parser import make_config
@@ -39,10 +43,6 @@ from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.progress import say
 from decentralized.utils.process.shell_words import quote_word
-from decentralized.utils.stored.cleaned_files import find_latest
-from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.sentences import DRAWING
-from decentralized.utils.stored.stage_folders import seeds_or_stage
 from decentralized.utils.user_code import allow_all, is_own
 
 PASSED_ON = ("dataset_path", "check_with", "checked_labels", "device")  # flags that main_pruned.py has too

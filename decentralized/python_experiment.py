@@ -20,7 +20,8 @@ from decentralized.api.own_student import check_student_inputs, record_student
 from decentralized.api.user_graph import match_owners, register_graph
 from decentralized.attribution.own_scores import accept_rows
 from decentralized.communication.graph_objects import count_dimensions
-from decentralized.pruning.experiment.pruning_grid import Plan, plan_experiment, run_plan
+from decentralized.experiments.pruning_grid import Plan, plan_experiment, run_plan
+from decentralized.storage.folder_reader import RunFolder
 from decentralized.training.storage.resolve import find_pruning_folder
 from decentralized.utils.args import Config
 from decentralized.utils.config.parser import OPTIONS
@@ -28,7 +29,6 @@ from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.progress import say
 from decentralized.utils.registry import INFLUENCE, NETWORKS, SELECTION_RULES, Selection
-from decentralized.utils.stored.folder_reader import RunFolder
 
 RENAMED = {"mode": "graph", "pruning_algorithm": "methods", "train_ratio": "keep", "sweep": "keep"}
 

@@ -21,9 +21,9 @@ from decentralized.federated.exchange import (
     fingerprint,
 )
 from decentralized.federated.node_keys import Question, introduction, read_private_key, sign, training
+from decentralized.storage.formats import FORMAT
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.setup.build import build
-from decentralized.utils.stored.formats import FORMAT
 
 app = ClientApp()
 

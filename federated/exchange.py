@@ -22,6 +22,7 @@ import numpy as np
 import torch
 from torch import Tensor
 
+from decentralized.storage.formats import FORMAT
 from decentralized.training.core.data_split import resolve_workers
 from decentralized.training.core.prepared_job import Execution, Job
 from decentralized.training.protocols import Round, RoundPlan, finished, train_round
@@ -33,7 +34,6 @@ from decentralized.utils.config.parser import make_config, read_flags
 from decentralized.utils.digest import digest_tensors
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.command import split_command
-from decentralized.utils.stored.formats import FORMAT
 from decentralized.workers.engines.row_layout import RowLayout
 from decentralized.workers.worker_vision import Fleet
 

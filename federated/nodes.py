@@ -15,9 +15,9 @@ from flwr.serverapp import Grid
 
 from decentralized.federated.exchange import Arrays, Reply, check_same_format, fingerprint
 from decentralized.federated.node_keys import PublicKey, Question, introduction, is_listed, is_signed, training
+from decentralized.storage.formats import FORMAT
 from decentralized.training.core.prepared_job import Job
 from decentralized.utils.errors import UsageError
-from decentralized.utils.stored.formats import FORMAT
 
 AGAIN = "then run the command again, with --resume if at least one round is complete"
 POLL_SECONDS = 1.0

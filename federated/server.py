@@ -17,6 +17,9 @@ from decentralized.federated.exchange import DeployedFedAvg, execution, server_c
 from decentralized.federated.node_keys import PublicKey, read_allow_list
 from decentralized.federated.nodes import Nodes
 from decentralized.federated.superlink import is_local_simulation
+from decentralized.storage.folder_reader import RunFolder
+from decentralized.storage.run_result import Result
+from decentralized.storage.sentences import describe_result
 from decentralized.training.measuring.observers import Observer, Watched
 from decentralized.training.protocols import Round
 from decentralized.training.runner import prepare_run
@@ -24,9 +27,6 @@ from decentralized.training.storage.run_folder import find_run_folder, lock_run_
 from decentralized.training.trainer import Trainer
 from decentralized.utils.args import Config
 from decentralized.utils.errors import UsageError
-from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.run_result import Result
-from decentralized.utils.stored.sentences import describe_result
 
 app = ServerApp()
 

@@ -22,11 +22,11 @@ from torch import Tensor, nn
 from decentralized.homogeneous.paper import PaperAgent, read_agent
 from decentralized.homogeneous.world import Rules, Walking, World
 from decentralized.networks.architectures.states import load_state
+from decentralized.storage.formats import FORMAT, check_format
+from decentralized.storage.tensor_files import SHARED, read_tensor_file, write_tensor_file
 from decentralized.utils.errors import UsageError
 from decentralized.utils.files import read_bytes
 from decentralized.utils.random import derive_seed
-from decentralized.utils.stored.formats import FORMAT, check_format
-from decentralized.utils.stored.tensor_files import SHARED, read_tensor_file, write_tensor_file
 
 HIDDEN = 64
 CLOSED = -1e6  # the value of a node without a link

@@ -16,13 +16,13 @@ from decentralized.homogeneous.policy_comparison import compared, measured, prin
 from decentralized.homogeneous.report.plots import plot_walks
 from decentralized.homogeneous.schedule import ROUNDS, Schedule, improved
 from decentralized.homogeneous.world import World
+from decentralized.storage.run_files import MetricsLog, read_record, write_json
 from decentralized.training.runner import check_packages
 from decentralized.training.storage.application_folder import begin_results, open_results
 from decentralized.utils.config.parser import Given
 from decentralized.utils.errors import UsageError, advise_extra
 from decentralized.utils.process.progress import bar
 from decentralized.utils.random import derive_seed
-from decentralized.utils.stored.run_files import MetricsLog, read_record, write_json
 from decentralized.visualization.report import write_report
 
 

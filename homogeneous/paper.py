@@ -33,10 +33,10 @@ from torch import Tensor, nn
 
 from decentralized.homogeneous.world import Rules, Walking, World
 from decentralized.networks.architectures.states import load_state
+from decentralized.storage.formats import FORMAT
+from decentralized.storage.tensor_files import SHARED, write_tensor_file
 from decentralized.utils.errors import UsageError
 from decentralized.utils.random import derive_seed, integers, numpy_rng
-from decentralized.utils.stored.formats import FORMAT
-from decentralized.utils.stored.tensor_files import SHARED, write_tensor_file
 
 COMPONENTS = 10
 GAMMA, MEMORY, REMEMBERED, BATCH, DECAY = 0.9, 50_000, 128, 16, 0.02

@@ -28,8 +28,8 @@ from decentralized.data.core.batches import Batches
 from decentralized.homogeneous.policies import FIXED, POLICIES, run
 from decentralized.homogeneous.policy_comparison import record
 from decentralized.homogeneous.world import Walking, World
+from decentralized.scoring.recorded_run import RecordedRun
 from decentralized.training.core.prepared_job import Job
-from decentralized.training.scoring.recorded_run import RecordedRun
 from decentralized.training.setup.build import make_network
 from decentralized.utils.random import derive_seed
 

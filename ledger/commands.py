@@ -22,10 +22,10 @@ from decentralized.ledger.payment.paying import claim
 from decentralized.ledger.plots import plot_payout
 from decentralized.ledger.signing.keys import make_keys, read_keys, read_public
 from decentralized.ledger.signing.signed_records import Ledger
+from decentralized.storage.folder_reader import RunFolder
+from decentralized.storage.run_files import write_json
 from decentralized.utils.errors import UsageError, unknown_name
 from decentralized.utils.process.progress import bar
-from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.run_files import write_json
 from decentralized.visualization.report import write_report
 
 WRONG = 1

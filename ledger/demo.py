@@ -16,11 +16,11 @@ from decentralized.ledger.checking.verify import verify
 from decentralized.ledger.payment import paying
 from decentralized.ledger.payment.audited_values import audited
 from decentralized.ledger.plots import plot_payout
-from decentralized.training.scoring.audit import audit
-from decentralized.training.scoring.stage1 import open_stage1, run_stage1
+from decentralized.scoring.audit import audit
+from decentralized.scoring.stage1 import open_stage1, run_stage1
+from decentralized.storage.score_sentences import describe_audit
 from decentralized.training.storage.run_folder import lock_run_folder
 from decentralized.utils.config.pruning_flags import PruningConfig
-from decentralized.utils.stored.score_sentences import describe_audit
 from decentralized.visualization.report import write_report
 
 FLIPPED = {6: 0.3, 7: 0.6}  # worker: share of its labels that are wrong

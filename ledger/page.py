@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from decentralized.ledger.plots import said
-from decentralized.utils.stored.run_files import read_record
+from decentralized.storage.run_files import read_record
 from decentralized.visualization.report.html_page import Cell, Picture, Section, Table, Text, number
 
 

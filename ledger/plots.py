@@ -11,7 +11,7 @@ from typing import Any
 
 from matplotlib.figure import Figure
 
-from decentralized.utils.stored.run_files import PathLike, read_record
+from decentralized.storage.run_files import PathLike, read_record
 from decentralized.visualization.drawing.style import BLUE, GREY, RED, save, style
 
 MOST_NAMED = 40  # bars that have room for a number

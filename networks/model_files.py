@@ -27,11 +27,11 @@ from typing import Any
 from torch import Tensor
 
 from decentralized.networks.model_upgrade import parse_metadata, upgrade_model
+from decentralized.storage.folder_reader import RunFolder
+from decentralized.storage.formats import FORMAT, check_format
+from decentralized.storage.tensor_files import SHARED, read_tensor_file, write_tensor_file
 from decentralized.utils.digest import digest_json, digest_tensors
 from decentralized.utils.errors import UsageError
-from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.formats import FORMAT, check_format
-from decentralized.utils.stored.tensor_files import SHARED, read_tensor_file, write_tensor_file
 
 BLUEPRINT = """
     model sizes options start smooth_layers lora_rank shares_frozen hub built_for frozen head form

@@ -10,12 +10,12 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
+from decentralized.storage.checked_json import read_json
+from decentralized.storage.folder_reader import RunFolder
+from decentralized.storage.tensor_files import read_tensor_file
+from decentralized.storage.upgrade import upgrade_network_name
 from decentralized.utils.errors import UsageError
 from decentralized.utils.files import parse_json
-from decentralized.utils.stored.checked_json import read_json
-from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.tensor_files import read_tensor_file
-from decentralized.utils.stored.upgrade import upgrade_network_name
 
 LAST_IMPLICIT = 18  # the last format whose number decided how a model is built and fed
 Metadata = dict[str, Any]

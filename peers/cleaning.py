@@ -12,9 +12,9 @@ from decentralized.peers.links.mailboxes import Mailboxes
 from decentralized.peers.owner_folder import JOURNAL, MAILBOXES, lock_owner_folder, make_private
 from decentralized.peers.owner_state import OwnerState, read_state
 from decentralized.peers.team_file import Team
+from decentralized.storage.checked_json import Record, read_json
+from decentralized.storage.folder_reader import RunFolder
 from decentralized.utils.errors import UsageError
-from decentralized.utils.stored.checked_json import Record, read_json
-from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.wording import format_bytes
 
 

@@ -17,6 +17,7 @@ from decentralized.peers.owner_folder import OTHER_USERS, keep_warnings
 from decentralized.peers.owner_state import read_folder_owner
 from decentralized.peers.team_file import Team, describe_team, list_files, make_next_team, make_team, read_team
 from decentralized.peers.upgrade import check_team_goes_on, list_simulation_notes
+from decentralized.storage.folder_reader import RunFolder
 from decentralized.utils.args import Config
 from decentralized.utils.config.fields import check_run_name
 from decentralized.utils.errors import UsageError, show_text
@@ -26,7 +27,6 @@ from decentralized.utils.process.command import explain_interrupt
 from decentralized.utils.process.progress import say
 from decentralized.utils.process.shell_words import join_words, quote_word
 from decentralized.utils.registry import spell_dataset
-from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.user_code import allow, is_own
 
 if TYPE_CHECKING:

@@ -17,6 +17,9 @@ from typing import TypeVar
 import numpy as np
 from torch import Tensor
 
+from decentralized.labels.checked_run import has_photographs
+from decentralized.labels.label_check import judge_in_two_fits
+from decentralized.labels.sample_record import SampleRecord
 from decentralized.peers import disclosure
 from decentralized.peers.exchange.masks import TENSORS
 from decentralized.peers.exchange.pools import LinkedPool, TeamRefusal
@@ -59,27 +62,24 @@ from decentralized.peers.pruning.validation_folds import (
 )
 from decentralized.peers.upgrade import is_older_team
 from decentralized.pruning.rules.kept_counts import describe_true_share
-from decentralized.training.core.judge_features import check_judged_data
-from decentralized.training.labels.checked_run import has_photographs
-from decentralized.training.labels.label_check import judge_in_two_fits
-from decentralized.training.labels.sample_record import SampleRecord
+from decentralized.scoring.judge_features import check_judged_data
+from decentralized.scoring.known_judges import find_entry
+from decentralized.storage.checked_json import Record, read_json
+from decentralized.storage.folder_reader import RunFolder
+from decentralized.storage.formats import FORMAT
+from decentralized.storage.pruning_sentences import REWEIGHTED, recommend_stage1
+from decentralized.storage.run_files import read_result, write_json
+from decentralized.storage.score_files import read_scores
+from decentralized.storage.team_stages import CONTROL_FOLDERS, STAGE2_FOLDER
+from decentralized.storage.tensor_files import Unfinished
 from decentralized.training.measuring.final_result import write_model
 from decentralized.training.protocols import find_derivative_obstacle, load_protocol
-from decentralized.training.storage.known_judges import find_entry
 from decentralized.training.trainer import Trainer
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.notes import NoteKind, get_kind
 from decentralized.utils.process.progress import say, within
 from decentralized.utils.process.shell_words import quote_word
 from decentralized.utils.registry import AUTO
-from decentralized.utils.stored.checked_json import Record, read_json
-from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.formats import FORMAT
-from decentralized.utils.stored.pruning_sentences import REWEIGHTED, recommend_stage1
-from decentralized.utils.stored.run_files import read_result, write_json
-from decentralized.utils.stored.score_files import read_scores
-from decentralized.utils.stored.team_stages import CONTROL_FOLDERS, STAGE2_FOLDER
-from decentralized.utils.stored.tensor_files import Unfinished
 from decentralized.utils.wording import count_noun
 
 R = TypeVar("R", Selection, Verdict)

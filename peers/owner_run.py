@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import Any, cast
 
 import decentralized
+from decentralized.labels.refit.picked_checks import has_picked_checks
 from decentralized.peers import disclosure
 from decentralized.peers.agreement.own_samples import OwnSamples, read_own_samples
 from decentralized.peers.agreement.previous_run import find_old_parts, name_digest_file, store_old_parts, write_digests
@@ -41,7 +42,10 @@ from decentralized.peers.owner_folder import JOURNAL, MAILBOXES, open_owner_fold
 from decentralized.peers.owner_state import OwnerState
 from decentralized.peers.team_file import Team, check_gossip, configure_owner, describe_team
 from decentralized.peers.upgrade import check_rounds_go_on, check_team_goes_on, mention_older_version
-from decentralized.training.labels.refit.picked_checks import has_picked_checks
+from decentralized.storage.folder_reader import RunFolder
+from decentralized.storage.provenance import provenance
+from decentralized.storage.run_files import read_json, read_result, write_json
+from decentralized.storage.tensor_files import Unfinished
 from decentralized.training.measuring.final_result import add_simple_models, write_model
 from decentralized.training.measuring.observers import check_logs
 from decentralized.training.measuring.run_end import FinalModels
@@ -54,10 +58,6 @@ from decentralized.utils.errors import UsageError, show_text
 from decentralized.utils.files import read_bytes, replaced
 from decentralized.utils.process.notes import NoteKind, get_fact, get_kind
 from decentralized.utils.process.progress import say
-from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.provenance import provenance
-from decentralized.utils.stored.run_files import read_json, read_result, write_json
-from decentralized.utils.stored.tensor_files import Unfinished
 
 KEPT_CORRECTIONS = "applied_corrections"  # the name of an owner's copy of its --corrections, without the ending
 

@@ -11,11 +11,11 @@ from typing import Annotated
 from decentralized.peers.exchange.journal import NEW_RUN, Journal
 from decentralized.peers.exchange.post import count_turns
 from decentralized.peers.links.messages import Place
+from decentralized.storage.checked_json import Count, Ids, Key, Record, read_json
+from decentralized.storage.formats import FORMAT
+from decentralized.storage.run_files import write_json
 from decentralized.utils.errors import UsageError
 from decentralized.utils.files import flush_folder
-from decentralized.utils.stored.checked_json import Count, Ids, Key, Record, read_json
-from decentralized.utils.stored.formats import FORMAT
-from decentralized.utils.stored.run_files import write_json
 
 FILE = "owner.json"
 

@@ -13,16 +13,16 @@ from decentralized.peers.learning.own_results import digest_model
 from decentralized.peers.owner_folder import read_warnings
 from decentralized.peers.pruning.stored_prunings import list_pruning_headlines, list_pruning_parts, summarize_prunings
 from decentralized.peers.upgrade import find_slips
+from decentralized.storage.checked_json import Count, Estimate, Number, Record, read_json
+from decentralized.storage.cleaned_files import find_latest
+from decentralized.storage.folder_reader import RunFolder
+from decentralized.storage.pruning_sentences import PICKED
+from decentralized.storage.run_files import read_metrics
+from decentralized.storage.run_result import Result
+from decentralized.storage.schema import LabelCheck
+from decentralized.storage.score_files import read_scores
+from decentralized.storage.sentences import describe_constant_answer, describe_model_difference
 from decentralized.utils.errors import UsageError, show_text
-from decentralized.utils.stored.checked_json import Count, Estimate, Number, Record, read_json
-from decentralized.utils.stored.cleaned_files import find_latest
-from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.pruning_sentences import PICKED
-from decentralized.utils.stored.run_files import read_metrics
-from decentralized.utils.stored.run_result import Result
-from decentralized.utils.stored.schema import LabelCheck
-from decentralized.utils.stored.score_files import read_scores
-from decentralized.utils.stored.sentences import describe_constant_answer, describe_model_difference
 from decentralized.utils.wording import count_noun, format_bytes
 from decentralized.visualization.reading import alone_comparison
 from decentralized.visualization.reading.alone_comparison import AloneComparison, Verdict

@@ -49,6 +49,8 @@ from decentralized.peers.private.private_samples import PrivateSamples, SampleFo
 from decentralized.peers.private.public_job import apply_scaling, build_public_job, make_row, write_public_model
 from decentralized.peers.team_file import Team, configure_owner, describe_team, get_privacy
 from decentralized.peers.upgrade import list_private_notes, mention_older_version
+from decentralized.storage.folder_reader import RunFolder
+from decentralized.storage.run_files import write_json
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.measuring.final_result import add_simple_models
 from decentralized.utils.args import Config
@@ -56,8 +58,6 @@ from decentralized.utils.errors import UsageError, check_installed, show_text
 from decentralized.utils.process.notes import NoteKind, get_fact, get_kind
 from decentralized.utils.process.progress import bar, say
 from decentralized.utils.random import derive_seed
-from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.run_files import write_json
 from decentralized.utils.wording import count_noun
 
 REFUSED_CHOICES = {

@@ -29,6 +29,7 @@ from decentralized.peers.learning.team_ridge import load_team_protocol
 from decentralized.peers.learning.team_scores import score_own_samples
 from decentralized.peers.owner_run import Choices, read_owner
 from decentralized.peers.team_file import Team
+from decentralized.storage.folder_reader import RunFolder
 from decentralized.training.measuring.final_result import write_model
 from decentralized.training.measuring.round_losses import list_mean_loss
 from decentralized.training.personal.all_owners import make_personal_models, wants_personal_models
@@ -36,7 +37,6 @@ from decentralized.training.personal.owners import Owner
 from decentralized.training.protocols import find_derivative_obstacle, load_protocol
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.progress import bar, say
-from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.visualization.spreadsheet import write_table
 from decentralized.workers.worker_vision import Fleet
 

@@ -21,6 +21,8 @@ from decentralized.peers import masking
 from decentralized.peers.links.owner_keys import Card
 from decentralized.peers.private.private_terms import Privacy, check_private_terms, plan_private_run
 from decentralized.peers.upgrade import is_older_team, recall_defaults
+from decentralized.storage.checked_json import Positive, Record
+from decentralized.storage.formats import FORMAT, check_format
 from decentralized.utils.args import Config
 from decentralized.utils.config.fields import marked
 from decentralized.utils.config.from_record import WORDS, recorded_fields
@@ -31,8 +33,6 @@ from decentralized.utils.digest import digest_json
 from decentralized.utils.errors import DamagedFile, UsageError, nearest, show_text
 from decentralized.utils.files import parse_json, read_bytes, replaced
 from decentralized.utils.process.shell_words import join_words
-from decentralized.utils.stored.checked_json import Positive, Record
-from decentralized.utils.stored.formats import FORMAT, check_format
 from decentralized.utils.user_code import allow, file_of, is_own, short
 
 MOST_OWNERS = 64

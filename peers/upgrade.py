@@ -17,6 +17,9 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, Protocol
 
+from decentralized.storage.folder_reader import RunFolder
+from decentralized.storage.formats import FORMAT
+from decentralized.storage.upgrade import is_older, read_run_config
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.protocols import has_whole_rounds
 from decentralized.utils.args import Config
@@ -24,9 +27,6 @@ from decentralized.utils.config.from_record import recorded_fields
 from decentralized.utils.config.skew_flags import REMEDIES
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.shell_words import quote_word
-from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.formats import FORMAT
-from decentralized.utils.stored.upgrade import is_older, read_run_config
 
 FIRST_CONTINUED = 17
 FIRST_ALIKE = 18  # from this format on, --amp and prunings are as in this version

@@ -6,5 +6,5 @@ The way from the scores to the verdict:
     retraining.py  train a stage 2 and its controls, and compare them; stage2/ has the plan and the steps
     outputs/       write the user's files
 
-jobs/ and experiment/ take this way for the commands and for Python.
+jobs/ and the folder experiments/ take this way for the commands and for Python.
 """

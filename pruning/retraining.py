@@ -15,13 +15,13 @@ from decentralized.pruning.stage2.placed_plan import Plans, TrainingPlan, resolv
 from decentralized.pruning.stage2.stage2_record import Stage2
 from decentralized.pruning.stage2.stage2_run import Trained, train_by_plan
 from decentralized.pruning.stage2.stage_comparison import compare_stages
-from decentralized.training.scoring.stage1 import FinishedRun
+from decentralized.scoring.stage1 import FinishedRun
+from decentralized.storage.folder_reader import RunFolder
+from decentralized.storage.pruning_sentences import EQUAL_STEPS
+from decentralized.storage.stopwatch import CONTROLS, count_time
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.progress import within
 from decentralized.utils.registry import AUTO
-from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.pruning_sentences import EQUAL_STEPS
-from decentralized.utils.stored.stopwatch import CONTROLS, count_time
 
 CONTROL_NAMES = {"random": ("random control", "with random pruning"), "noprune": (EQUAL_STEPS, "on all samples")}
 

@@ -100,7 +100,7 @@ def summary(run_dir: Path) -> dict:
 
 def confusion(run_dir: Path) -> tuple:
     """Counts [C, C] and class names of confusion.npz."""
-    from decentralized.utils.stored.run_files import read_confusion
+    from decentralized.storage.run_files import read_confusion
 
     return read_confusion(run_dir)
 

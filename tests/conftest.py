@@ -38,7 +38,7 @@ import pytest  # noqa: E402
 import torch  # noqa: E402
 from hypothesis import HealthCheck, settings  # noqa: E402
 
-from decentralized.training.labels.label_noise import choose_noise  # noqa: E402
+from decentralized.labels.label_noise import choose_noise  # noqa: E402
 from decentralized.utils.process.machine import cores, memory  # noqa: E402
 from tests import ROOT, import_beside_torchvision  # noqa: E402
 from tests.released.archives import unpack_archives  # noqa: E402
@@ -133,7 +133,7 @@ def pytest_runtest_protocol(item):
             patch.setattr("decentralized.visualization.drawing.style.write_png", save_blank_picture)
             patch.setattr("decentralized.visualization.drawing.style.add_fonts", lambda figure: None)
         if item.path.name != "test_label_noise.py":
-            patch.setattr("decentralized.training.labels.label_noise.choose_noise", recall_noise)
+            patch.setattr("decentralized.labels.label_noise.choose_noise", recall_noise)
         return (yield)
 
 

@@ -7,7 +7,7 @@ SLOW_IMPORTS = [
     "decentralized.main",
     "decentralized.main_pruned",
     "decentralized.peers.page",
-    "decentralized.pruning.experiment.pruning_grid",
+    "decentralized.experiments.pruning_grid",
     "decentralized.utils.torchvision_shim",
     "distributed",
     "sklearn.datasets",

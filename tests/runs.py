@@ -8,11 +8,11 @@ from torch import Tensor, nn
 from torch.func import functional_call
 
 from decentralized.networks.shared_norms import share_statistics
+from decentralized.scoring.recorded_run import RecordedRun
+from decentralized.scoring.retrain import retrain
 from decentralized.training.core import skew
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.protocols import load_protocol
-from decentralized.training.scoring.recorded_run import RecordedRun
-from decentralized.training.scoring.retrain import retrain
 from decentralized.training.setup.build import build
 from decentralized.utils.args import Config
 from decentralized.workers.engines.engine import Engine

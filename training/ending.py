@@ -14,6 +14,7 @@ import torch
 from torch import Tensor
 
 from decentralized.data.core.batches import Samples
+from decentralized.storage.folder_reader import RunFolder
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.measuring import best_round
 from decentralized.training.measuring.evaluation_plan import EvaluationPlan
@@ -28,7 +29,6 @@ from decentralized.utils.args import Config
 from decentralized.utils.early_stopping import EarlyStopping
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.progress import Progress, bar
-from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.workers.evaluation import MOST_OUTPUTS, compute_outputs
 from decentralized.workers.worker_vision import Fleet
 

@@ -15,6 +15,8 @@ from __future__ import annotations
 import argparse
 from pathlib import Path
 
+from decentralized.storage.folder_reader import RunFolder
+from decentralized.storage.later_model import mention_later_model
 from decentralized.training.exporting.model_notes import describe_privacy, takes_image_files
 from decentralized.training.exporting.onnx_file import export_onnx
 from decentralized.training.exporting.script_file import has_script, locate_script
@@ -26,8 +28,6 @@ from decentralized.utils.errors import UsageError
 from decentralized.utils.process.command import command, leave
 from decentralized.utils.process.progress import say
 from decentralized.utils.process.shell_words import quote_word
-from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.later_model import mention_later_model
 from decentralized.utils.user_code import CODE, allow_all
 
 

@@ -29,6 +29,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
+from decentralized.storage.folder_reader import RunFolder
 from decentralized.training.shared_defaults import share_defaults
 from decentralized.training.stored_grid import read_shared_settings
 from decentralized.utils.args import Config
@@ -57,7 +58,6 @@ from decentralized.utils.process.command import (
 from decentralized.utils.process.progress import bar, within
 from decentralized.utils.process.shell_words import join_words
 from decentralized.utils.registry import PICTURES, load
-from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.user_code import format_options, parse_options
 
 LONGEST_FOLDER = 40  # characters: Windows allows 260 for a whole path
@@ -413,10 +413,10 @@ def estimate_gigabytes(cells: Sequence[Cell]) -> float:
 
 def train_cell(config: Config) -> None:
     """Train one run, unless it has ended, and draw it."""
+    from decentralized.storage.sentences import describe_guessing
     from decentralized.training.core.data_split import resolve_workers
     from decentralized.training.runner import train_seeds
     from decentralized.training.storage.run_folder import find_run_folder, lock_run_folder
-    from decentralized.utils.stored.sentences import describe_guessing
 
     config = resolve_workers(config)
     folder = find_run_folder(config)
@@ -468,7 +468,7 @@ def run_text(run_cell: RunCell, kind: type[Config], text: str) -> str:
 
 def finish(axes: dict[str, list[str]], cells: Sequence[Cell]) -> None:
     """grid.json, the table, the picture, the page."""
-    from decentralized.utils.stored.run_files import write_json
+    from decentralized.storage.run_files import write_json
 
     folder = Path(cells[0].config.results_dir)
     folder.mkdir(parents=True, exist_ok=True)

@@ -13,6 +13,7 @@ from typing import Any, NamedTuple
 
 import torch
 
+from decentralized.storage.folder_reader import RunFolder
 from decentralized.training.core.data_split import resolve_workers
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.grid import Cell, GridConfig, list_cells, place_cells, train_grid
@@ -29,7 +30,6 @@ from decentralized.utils.errors import UsageError
 from decentralized.utils.process.command import refuse_without_memory
 from decentralized.utils.process.machine import cores, free_memory
 from decentralized.utils.process.progress import say, say_once
-from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.wording import count_noun
 from decentralized.workers.tuning import PART_PRODUCTS
 

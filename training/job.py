@@ -47,9 +47,9 @@ def main(argv: list[str]) -> None:
 def run(asked: argparse.Namespace) -> None:
     """All recipes are read before the first is run, so that what is wrong with one is said at once."""
     part = part_of(asked.part)
+    from decentralized.storage.run_files import write_json
     from decentralized.training.remote.job_files import read_recipe, result_path, result_there
     from decentralized.utils.process.progress import bar
-    from decentralized.utils.stored.run_files import write_json
 
     files = recipe_files(asked.recipes)[part]
     recipes = {path: read_recipe(path) for path in files}

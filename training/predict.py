@@ -14,14 +14,14 @@ from __future__ import annotations
 
 import argparse
 
+from decentralized.storage.folder_reader import RunFolder
+from decentralized.storage.later_model import mention_later_model
 from decentralized.training.personal.personal_files import OWNER_HELP, personalize_model
 from decentralized.training.prediction.trained_model import model_file, open_model
 from decentralized.utils.config.parser import Parser
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.command import command, leave
 from decentralized.utils.registry import PREDICTIONS, load as load_entry
-from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.later_model import mention_later_model
 from decentralized.utils.user_code import CODE, allow_all
 
 

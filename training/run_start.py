@@ -13,6 +13,9 @@ from decentralized.data.display import texts_of
 from decentralized.networks.frozen_parts import list_shared_tensors
 from decentralized.networks.own_forms import has_one_logit
 from decentralized.networks.own_outputs import find_selected_output
+from decentralized.storage.folder_reader import RunFolder
+from decentralized.storage.run_files import read_json, write_json, write_labels, write_partition, write_sources
+from decentralized.storage.tensor_files import write_tensors
 from decentralized.training.core.data_split import find_direction
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.core.validation_set import say_unused_fraction
@@ -31,9 +34,6 @@ from decentralized.utils.config.origins import find_end_of_seeds, find_origins
 from decentralized.utils.config.skew_flags import is_used
 from decentralized.utils.process.progress import say_changes, say_once
 from decentralized.utils.registry import NETWORKS, is_of_user, is_published_data
-from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.run_files import read_json, write_json, write_labels, write_partition, write_sources
-from decentralized.utils.stored.tensor_files import write_tensors
 from decentralized.utils.wording import count_noun
 from decentralized.workers.robust import exposed
 

@@ -12,6 +12,10 @@ from typing import Any, TypeVar
 
 import numpy as np
 
+from decentralized.storage.folder_reader import RunFolder
+from decentralized.storage.run_files import read_result, write_json
+from decentralized.storage.run_result import BESIDE, Metric
+from decentralized.storage.upgrade import read_run_config
 from decentralized.training.core.data_split import resolve_workers
 from decentralized.training.core.prepared_job import Execution, Job
 from decentralized.training.core.run_identity import announce_older_record
@@ -30,10 +34,6 @@ from decentralized.utils.args import Config
 from decentralized.utils.config.fields import marked
 from decentralized.utils.errors import LEDGER, UsageError, check_installed, name_flag
 from decentralized.utils.process.progress import say_once, within
-from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.run_files import read_result, write_json
-from decentralized.utils.stored.run_result import BESIDE, Metric
-from decentralized.utils.stored.upgrade import read_run_config
 from decentralized.workers.parallel import distributed
 
 C = TypeVar("C", bound=Config)

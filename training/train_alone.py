@@ -13,6 +13,8 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
+from decentralized.storage.folder_reader import RunFolder
+from decentralized.storage.stopwatch import CONTROLS, count_time
 from decentralized.training.runner import train_run
 from decentralized.training.storage.same_run import check_comparable
 from decentralized.training.storage.stored_run import read_run_record
@@ -20,8 +22,6 @@ from decentralized.utils.args import Config
 from decentralized.utils.config.conditions import drop_unused_options
 from decentralized.utils.errors import ConstantAnswerWarning, UsageError
 from decentralized.utils.process.progress import say, within
-from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.stopwatch import CONTROLS, count_time
 from decentralized.workers.parallel import distributed
 
 MOST_UNASKED_WORK = 3 * 10**11  # multiplications in the forward passes of a baseline: some 20 seconds on 2 cores

@@ -24,6 +24,11 @@ import torch
 from torch import Tensor
 
 from decentralized.data.core.batches import Samples
+from decentralized.storage.folder_reader import RunFolder
+from decentralized.storage.run_files import read_result
+from decentralized.storage.stopwatch import TRAINING, count_time
+from decentralized.storage.upgrade import upgrade_trainer_state
+from decentralized.storage.write_queue import WriteQueue
 from decentralized.training import ending
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.measuring import best_round, evaluation_plan, run_length
@@ -42,14 +47,9 @@ from decentralized.training.protocols.links import BEST_ROUND
 from decentralized.training.run_start import update_execution, write_record
 from decentralized.training.storage import checkpoint, kept_models
 from decentralized.training.storage.same_run import check_same_run
-from decentralized.training.storage.write_queue import WriteQueue
 from decentralized.utils.early_stopping import EarlyStopping
 from decentralized.utils.process.held_signals import HeldSignals
 from decentralized.utils.process.progress import Progress, ignored, say
-from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.run_files import read_result
-from decentralized.utils.stored.stopwatch import TRAINING, count_time
-from decentralized.utils.stored.upgrade import upgrade_trainer_state
 from decentralized.workers.evaluation import evenly_spread, measure_outputs
 from decentralized.workers.parallel.stages import bytes_a_sample
 from decentralized.workers.worker_vision import Fleet

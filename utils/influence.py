@@ -15,7 +15,7 @@ can name one worker instead). A scored step stands for S_t steps of the training
 
 DICE and Delete have two formulas each (--score_formula). Their sections give the published ones. The last section gives
 our centred ones, and says how and why they differ. They are the default unless the training is short
-(training/scoring/formulas.py).
+(scoring/formulas.py).
 
 DICE and Delete take a sample's gradient in evaluation mode. So unlike the real step, it omits BatchNorm's batch
 statistics. The effect on the ranks was not measured.

@@ -209,8 +209,8 @@ BUILT_IN = (*SERVERLESS, "local", *SERVERS, "fedasync", "chained", "ridge")
 
 JOBS = {  # (Job, work) -> JSON: training/remote/job_files.py
     "coalitions": "decentralized.valuation.truth:coalitions",
-    "retrainings": "decentralized.training.scoring.retrain:run_retrainings",
-    "smoothness": "decentralized.training.scoring.reliability:run_smoothness",
+    "retrainings": "decentralized.scoring.retrain:run_retrainings",
+    "smoothness": "decentralized.scoring.reliability:run_smoothness",
 }
 
 VALUATIONS = {  # (Study) -> a value for each institution: valuation/methods.py
@@ -235,12 +235,12 @@ INFLUENCE: dict[str, Any] = {  # a Method or a function (attribution/method.py);
     "el2n": "decentralized.attribution.difficulty:EL2N",
     "forgetting": "decentralized.attribution.difficulty:FORGETTING",
     "random_scores": "decentralized.attribution.method:RANDOM_SCORES",  # unlike random, they pass through the selection
-    "kfac": "decentralized.training.scoring.kfac_scores:METHOD",
+    "kfac": "decentralized.scoring.kfac_scores:METHOD",
 }
 RANDOM_SCORES = "random_scores"
 EXACT_METHOD = "cascade"  # the default of explanations
 DEEP_METHOD = "kfac"  # it takes the place of the default where that is unreliable or impossible
-FORMULAS = "decentralized.training.scoring.formulas"  # the module that chooses those of DICE and Delete
+FORMULAS = "decentralized.scoring.formulas"  # the module that chooses those of DICE and Delete
 DIFFICULTIES = ("el2n", "forgetting")
 BASELINES = (*DIFFICULTIES, RANDOM_SCORES)  # they predict no retraining, so --methods leaves them out
 PRUNINGS = ChainMap({"noprune": None}, INFLUENCE)  # what --pruning_algorithm takes, later entries too

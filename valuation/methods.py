@@ -20,9 +20,9 @@ from torch import Tensor
 from decentralized.attribution.method import Options, score_samples
 from decentralized.data.tasks.multilabel import Multilabel
 from decentralized.data.tasks.regression import Regression
+from decentralized.scoring.recorded_run import RecordedRun
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.protocols import load_protocol
-from decentralized.training.scoring.recorded_run import RecordedRun
 from decentralized.utils.errors import UsageError
 from decentralized.utils.random import derive_seed, normals
 from decentralized.valuation.args import MOST_EXACT

@@ -13,9 +13,9 @@ import numpy as np
 from matplotlib.figure import Figure
 from matplotlib.ticker import MaxNLocator
 
-from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.run_files import PathLike, read_record
-from decentralized.utils.stored.run_result import spell_metric
+from decentralized.storage.folder_reader import RunFolder
+from decentralized.storage.run_files import PathLike, read_record
+from decentralized.storage.run_result import spell_metric
 from decentralized.visualization.drawing.style import BLACK, BLUE, CATEGORIES, GREY, MARKS, save, style, styled
 
 FREE = {"equal": "--", "size": ":"}  # methods that need no model

@@ -16,9 +16,13 @@ from typing import Any
 import numpy as np
 from torch import Tensor
 
+from decentralized.scoring.stage1 import sheet_of
+from decentralized.storage.folder_reader import RunFolder
+from decentralized.storage.run_files import read_record, write_json
+from decentralized.storage.score_files import import_zarr, read_scores, write_scores
+from decentralized.storage.sentences import describe_privacy
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.protocols import has_whole_rounds
-from decentralized.training.scoring.stage1 import sheet_of
 from decentralized.training.setup.build import build
 from decentralized.training.setup.execution import autocast_of
 from decentralized.training.setup.privacy import check_accountant, spent, steps_made
@@ -28,10 +32,6 @@ from decentralized.utils.config.parser import Given
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.progress import bar
 from decentralized.utils.registry import VALUATIONS, load
-from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.run_files import read_record, write_json
-from decentralized.utils.stored.score_files import import_zarr, read_scores, write_scores
-from decentralized.utils.stored.sentences import describe_privacy
 from decentralized.valuation.args import MOST_EXACT, ValuationConfig
 from decentralized.valuation.coalitions import all_coalitions, train_coalitions
 from decentralized.valuation.comparison import describe_most_valuable, judged, over_seeds, table, table_over_seeds

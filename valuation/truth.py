@@ -19,6 +19,7 @@ import numpy as np
 import torch
 from torch import Tensor
 
+from decentralized.storage.run_files import MetricsLog
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.protocols import load_protocol
 from decentralized.training.remote.cluster import completed
@@ -26,7 +27,6 @@ from decentralized.training.remote.job_files import Recipe
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.progress import Progress, bar, ignored
 from decentralized.utils.random import permutations
-from decentralized.utils.stored.run_files import MetricsLog
 from decentralized.valuation.coalitions import Coalition, train_coalitions
 from decentralized.valuation.institutions import institution_tests, utilities
 

@@ -7,9 +7,9 @@ from pathlib import Path
 
 from matplotlib.figure import Figure
 
+from decentralized.storage.folder_reader import RunFolder
+from decentralized.storage.pruning_sentences import EQUAL_STEPS, format_share
 from decentralized.utils.registry import Share
-from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.pruning_sentences import EQUAL_STEPS, format_share
 from decentralized.visualization.drawing.fonts import plain
 from decentralized.visualization.drawing.measures import Measure, read_shown
 from decentralized.visualization.drawing.method_looks import ALL_SAMPLES, Look, style_methods

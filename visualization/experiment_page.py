@@ -12,10 +12,10 @@ from typing import Any
 
 from matplotlib.figure import Figure
 
+from decentralized.storage.cleaned_files import find_latest
+from decentralized.storage.folder_reader import RunFolder
+from decentralized.storage.run_files import read_json, write_json
 from decentralized.utils.process.shell_words import quote_word
-from decentralized.utils.stored.cleaned_files import find_latest
-from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.run_files import read_json, write_json
 from decentralized.visualization import experiment_table
 from decentralized.visualization.drawing.paper_figure import ONE_COLUMN
 from decentralized.visualization.drawing.style import save

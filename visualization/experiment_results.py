@@ -17,13 +17,13 @@ from typing import Any
 
 import numpy as np
 
+from decentralized.storage import pruning_sentences
+from decentralized.storage.folder_reader import RunFolder
+from decentralized.storage.run_result import Metric
+from decentralized.storage.schema import Experiment, ExperimentRun, ExperimentStage
 from decentralized.utils.config.second_network import OF_A_NETWORK
 from decentralized.utils.registry import AUTO, RANDOM_SCORES, Share, list_recorded_selections
 from decentralized.utils.significance import LEVEL, Difference, correct_by_holm, subtract_seeds
-from decentralized.utils.stored import pruning_sentences
-from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.run_result import Metric
-from decentralized.utils.stored.schema import Experiment, ExperimentRun, ExperimentStage
 from decentralized.visualization.reading.run_names import number_alike, phrase_flags
 
 ALL, RANDOM = "all samples", "random"

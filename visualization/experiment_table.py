@@ -9,11 +9,11 @@ from pathlib import Path
 
 import numpy as np
 
+from decentralized.storage import pruning_sentences, sentences
+from decentralized.storage.run_result import Metric
+from decentralized.storage.schema import Experiment
 from decentralized.utils.registry import AUTO, RANDOM_SCORES, get_selection_entry
 from decentralized.utils.significance import estimate_detectable
-from decentralized.utils.stored import pruning_sentences, sentences
-from decentralized.utils.stored.run_result import Metric
-from decentralized.utils.stored.schema import Experiment
 from decentralized.utils.wording import count_noun
 from decentralized.visualization.experiment_results import RANDOM, Entry, Setting
 from decentralized.visualization.paper_table import UNKNOWN, write_latex_table

@@ -18,11 +18,11 @@ from matplotlib.figure import Figure
 from matplotlib.lines import Line2D
 from matplotlib.ticker import MaxNLocator
 
+from decentralized.storage.checked_json import damaged
+from decentralized.storage.folder_reader import RunFolder
+from decentralized.storage.run_files import PathLike, read_record
 from decentralized.utils.config.second_network import OF_A_NETWORK
 from decentralized.utils.errors import UsageError
-from decentralized.utils.stored.checked_json import damaged
-from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.run_files import PathLike, read_record
 from decentralized.utils.wording import spell_list
 from decentralized.visualization.drawing.fonts import plain
 from decentralized.visualization.drawing.measures import Measure, number_axis

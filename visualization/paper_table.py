@@ -11,9 +11,9 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
+from decentralized.storage.run_files import write_atomically
+from decentralized.storage.run_result import spell_metric
 from decentralized.utils.errors import UsageError
-from decentralized.utils.stored.run_files import write_atomically
-from decentralized.utils.stored.run_result import spell_metric
 from decentralized.visualization.paper_columns import choose_columns
 from decentralized.visualization.reading.run_names import name_data, spell_flag, spell_settings
 from decentralized.visualization.reading.run_rows import FIGURES, Row, find_best, group_comparable

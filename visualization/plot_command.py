@@ -11,12 +11,12 @@ from pathlib import Path
 
 from matplotlib.figure import Figure
 
+from decentralized.storage.folder_reader import RunFolder
+from decentralized.storage.run_files import PathLike
+from decentralized.storage.stage_folders import first_stage, is_stage, no_run, seeds_of, stages_of, stages_of_seeds
 from decentralized.utils.config.parser import Parser
 from decentralized.utils.errors import UsageError, unknown_name
 from decentralized.utils.process.command import command
-from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.run_files import PathLike
-from decentralized.utils.stored.stage_folders import first_stage, is_stage, no_run, seeds_of, stages_of, stages_of_seeds
 from decentralized.visualization.drawing.paper_figure import COLUMN, ONE_COLUMN, fit_figure
 from decentralized.visualization.drawing.redrawing import is_up_to_date
 from decentralized.visualization.drawing.style import FORMATS, save

@@ -24,11 +24,11 @@ import numpy as np
 from matplotlib.axes import Axes
 from matplotlib.figure import Figure
 
+from decentralized.storage.folder_reader import RunFolder
+from decentralized.storage.pruning_sentences import is_unchanged, name_change
+from decentralized.storage.stage_folders import is_stage
 from decentralized.utils.errors import UsageError
 from decentralized.utils.registry import RANDOM_SCORES
-from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.pruning_sentences import is_unchanged, name_change
-from decentralized.utils.stored.stage_folders import is_stage
 from decentralized.visualization.drawing import style
 from decentralized.visualization.drawing.curve_ends import magnify_ends
 from decentralized.visualization.drawing.measures import Measure

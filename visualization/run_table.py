@@ -10,12 +10,12 @@ import textwrap
 from collections.abc import Callable, Iterable, Sequence
 from pathlib import Path
 
+from decentralized.storage.folder_reader import RunFolder
+from decentralized.storage.pruning_sentences import spell_method
+from decentralized.storage.run_files import PathLike
+from decentralized.storage.run_result import Metric, spell_metric
+from decentralized.storage.sentences import format_value
 from decentralized.utils.errors import UsageError
-from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.pruning_sentences import spell_method
-from decentralized.utils.stored.run_files import PathLike
-from decentralized.utils.stored.run_result import Metric, spell_metric
-from decentralized.utils.stored.sentences import format_value
 from decentralized.utils.wording import count_noun
 from decentralized.visualization.drawing.fonts import measure_text
 from decentralized.visualization.drawing.measures import bytes_text, setting_text

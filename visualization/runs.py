@@ -11,11 +11,11 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any
 
+from decentralized.storage.pruning_sentences import spell_method, spell_selection
+from decentralized.storage.run_result import spell_metric
 from decentralized.utils.config.parser import Parser
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.command import command, leave
-from decentralized.utils.stored.pruning_sentences import spell_method, spell_selection
-from decentralized.utils.stored.run_result import spell_metric
 from decentralized.visualization.drawing.measures import setting_text
 from decentralized.visualization.paper_table import list_notes, write_paper_table
 from decentralized.visualization.reading.run_names import spell_settings

@@ -14,9 +14,9 @@ from typing import Any
 
 import numpy as np
 
+from decentralized.storage.run_files import PathLike
 from decentralized.utils.config.parser import Parser
 from decentralized.utils.process.command import command, leave
-from decentralized.utils.stored.run_files import PathLike
 from decentralized.visualization.reading.sample_scores import Row, load_rows
 from decentralized.visualization.spreadsheet import write_table
 

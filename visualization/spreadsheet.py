@@ -10,8 +10,8 @@ import csv
 import io
 from collections.abc import Iterable, Sequence
 
+from decentralized.storage.run_files import PathLike, write_atomically
 from decentralized.utils.files import encode_csv, protect_cell as plain
-from decentralized.utils.stored.run_files import PathLike, write_atomically
 
 
 def write_table(path: PathLike, rows: Iterable[Sequence[object]]) -> None:

@@ -66,8 +66,8 @@ def measure_at_round(home: Path, processes: Sequence[Process], r: int) -> float:
 @benchmark(Options, __doc__)
 def main(options: Options) -> Report:
     """Train, and compare the owners' files and summaries with what was observed."""
-    from decentralized.utils.stored.folder_reader import RunFolder
-    from decentralized.utils.stored.run_files import read_result
+    from decentralized.storage.folder_reader import RunFolder
+    from decentralized.storage.run_files import read_result
 
     if not can_make_namespaces():
         raise UsageError("this benchmark makes network namespaces, which needs Linux, iproute2 and root.")

@@ -24,8 +24,8 @@ from decentralized.benchmarks.applications.team_pruning import (
 from decentralized.benchmarks.common import cell
 from decentralized.benchmarks.harness import POSITIVE, OwnOptions, Report, benchmark, option
 from decentralized.benchmarks.tables import Table
-from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.run_files import read_result
+from decentralized.storage.folder_reader import RunFolder
+from decentralized.storage.run_files import read_result
 
 MISTAKES = {3: 8, 4: 9, 7: 1}
 VALIDATION, TEST = 60, 120

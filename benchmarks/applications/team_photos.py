@@ -29,9 +29,9 @@ import decentralized as dl
 from decentralized.benchmarks.harness import POSITIVE, OwnOptions, Report, benchmark, option
 from decentralized.benchmarks.stored_results import load_result, time_command
 from decentralized.benchmarks.tables import Table
+from decentralized.storage.folder_reader import RunFolder
+from decentralized.storage.later_model import list_later_models
 from decentralized.utils.errors import UsageError
-from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.later_model import list_later_models
 
 OWNERS = ("bonn", "graz", "lyon", "oslo")  # the last has no checked labels
 CASES = {"worst": ("worst", 0.8), "swap": ("swap", 0.8), "clean": ("clean", 0.8), "clean_skewed": ("clean", 0.1)}

@@ -26,8 +26,8 @@ from sklearn.datasets import load_digits
 import decentralized as dl
 from decentralized.benchmarks.harness import POSITIVE, OwnOptions, Report, benchmark, option
 from decentralized.benchmarks.tables import Table
+from decentralized.storage.run_files import read_result
 from decentralized.utils.errors import UsageError
-from decentralized.utils.stored.run_files import read_result
 
 NAMES = ("bonn", "graz", "lyon")
 CONFUSED = 0.9  # of the labels of such a class, at an owner that confuses it

@@ -15,8 +15,8 @@ import numpy as np
 from matplotlib.axes import Axes
 from matplotlib.figure import Figure
 
-from decentralized.utils.stored.run_files import PathLike, read_record
-from decentralized.utils.stored.run_result import spell_metric
+from decentralized.storage.run_files import PathLike, read_record
+from decentralized.storage.run_result import spell_metric
 from decentralized.visualization.drawing.style import (
     BLACK,
     CATEGORIES,

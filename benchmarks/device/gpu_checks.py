@@ -40,7 +40,7 @@ from decentralized.benchmarks.scores.influence_probes import Case, scored_run
 from decentralized.benchmarks.speed.bars import CERTIFICATE
 from decentralized.benchmarks.speed.training import measure_row
 from decentralized.benchmarks.speed.training_probes import BATCH, Setting, bare_loop, build_model, fleet_rounds
-from decentralized.utils.stored.run_files import read_metrics, read_result
+from decentralized.storage.run_files import read_metrics, read_result
 from decentralized.workers.engines.row_layout import RowLayout
 from decentralized.workers.engines.step_graph import GRAPHED_ROWS
 

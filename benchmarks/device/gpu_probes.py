@@ -37,10 +37,10 @@ from decentralized.benchmarks.speed.training_probes import (
 )
 from decentralized.communication.topology import build_topology
 from decentralized.data.core.batches import Batches
+from decentralized.scoring.recorded_run import RecordedRun
 from decentralized.training import trainer as training_trainer
 from decentralized.training.measuring import round_losses as training_round_losses
 from decentralized.training.protocols.gossip import Gossip
-from decentralized.training.scoring.recorded_run import RecordedRun
 from decentralized.training.setup.build import build
 from decentralized.utils.args import Config
 from decentralized.utils.errors import choose

@@ -33,11 +33,11 @@ from decentralized.benchmarks.labels.label_cases import (
 )
 from decentralized.benchmarks.tables import Table
 from decentralized.data.core.arrays import Arrays
+from decentralized.labels.label_check import check_labels
+from decentralized.labels.sample_record import TEST
+from decentralized.scoring.stage1 import open_finished_run
 from decentralized.training.core.data_split import load_data
-from decentralized.training.labels.label_check import check_labels
-from decentralized.training.labels.sample_record import TEST
 from decentralized.training.runner import train_seeds
-from decentralized.training.scoring.stage1 import open_finished_run
 from decentralized.training.setup.build import build
 from decentralized.utils.config.parser import parse
 from decentralized.utils.config.pruning_flags import PruningConfig

@@ -21,8 +21,8 @@ from sklearn.datasets import load_digits
 import decentralized as dl
 from decentralized.benchmarks.harness import POSITIVE, OwnOptions, Report, benchmark, option
 from decentralized.benchmarks.tables import Table
-from decentralized.training.labels.record_store import load_record
-from decentralized.training.scoring.stage1 import open_stage1
+from decentralized.labels.record_store import load_record
+from decentralized.scoring.stage1 import open_stage1
 from decentralized.utils.config.parser import parse
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.statistics import measure_detection

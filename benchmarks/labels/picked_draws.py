@@ -22,12 +22,12 @@ from sklearn.datasets import load_digits
 from decentralized.benchmarks.harness import OwnOptions, Report, benchmark, option
 from decentralized.benchmarks.stored_results import load_result
 from decentralized.benchmarks.tables import Table
-from decentralized.training.labels.checked_run import CheckedRun, select_models
-from decentralized.training.labels.label_check import check_labels
-from decentralized.training.labels.refit.picked_checks import has_picked_checks
-from decentralized.training.labels.sample_record import SampleRecord
+from decentralized.labels.checked_run import CheckedRun, select_models
+from decentralized.labels.label_check import check_labels
+from decentralized.labels.refit.picked_checks import has_picked_checks
+from decentralized.labels.sample_record import SampleRecord
+from decentralized.scoring.stage1 import open_finished_run
 from decentralized.training.protocols import load_protocol
-from decentralized.training.scoring.stage1 import open_finished_run
 from decentralized.training.setup.build import build
 from decentralized.utils.config.parser import make_config
 from decentralized.utils.config.pruning_flags import PruningConfig

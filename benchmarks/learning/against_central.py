@@ -22,13 +22,13 @@ from decentralized.benchmarks.harness import FurtherOptions, Report, benchmark
 from decentralized.benchmarks.tables import Table
 from decentralized.data.core.batches import Samples
 from decentralized.networks import find_head
+from decentralized.storage.run_files import read_predictions
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.runner import train_seeds
 from decentralized.training.setup.build import build
 from decentralized.utils.args import Config
 from decentralized.utils.config.network_kinds import is_fine_tuning
 from decentralized.utils.statistics import paired_interval
-from decentralized.utils.stored.run_files import read_predictions
 
 
 @benchmark(FurtherOptions, __doc__)

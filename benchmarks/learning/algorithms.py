@@ -25,12 +25,12 @@ from typing import Any, NamedTuple
 from decentralized.benchmarks.harness import POSITIVE, FurtherOptions, Report, benchmark, option
 from decentralized.benchmarks.settings import ALGORITHMS, name_folder
 from decentralized.benchmarks.tables import Table
+from decentralized.storage.run_files import read_metrics, write_json
 from decentralized.training.measuring.round_losses import WorkerFailed
 from decentralized.training.runner import train_run
 from decentralized.utils.args import Config
 from decentralized.utils.process.progress import bar
 from decentralized.utils.statistics import mean_interval
-from decentralized.utils.stored.run_files import read_metrics, write_json
 
 RATES = (0.01, 0.03, 0.1, 0.3, 1.0)
 ADAM = 1 / 30  # rates of AdamW against those of SGD

@@ -12,12 +12,12 @@ from unittest import mock
 from decentralized.benchmarks.cifar_arrays import register_images
 from decentralized.benchmarks.learning.from_random_weights import THIN
 from decentralized.benchmarks.stored_results import load_result
+from decentralized.storage.run_files import read_metrics, read_result
 from decentralized.training.runner import train_seeds
 from decentralized.utils.args import Config
 from decentralized.utils.config.parser import parse
 from decentralized.utils.digest import digest_json
 from decentralized.utils.registry import DATASETS, NETWORKS
-from decentralized.utils.stored.run_files import read_metrics, read_result
 
 VALIDATION_IMAGES = 2000  # the last training images
 TEST_IMAGES = 2000

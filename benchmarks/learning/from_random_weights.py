@@ -21,13 +21,13 @@ from decentralized.benchmarks.image_subsets import link_subset
 from decentralized.benchmarks.learning.against_central import train_centrally
 from decentralized.benchmarks.tables import Table
 from decentralized.networks.architectures.torchvision_models import resnet18
+from decentralized.storage.run_files import read_json, read_result, write_json
 from decentralized.training.core.data_split import load_data
 from decentralized.training.runner import train_seeds
 from decentralized.training.setup.build import build
 from decentralized.utils.args import Config
 from decentralized.utils.config.parser import parse
 from decentralized.utils.registry import NETWORKS
-from decentralized.utils.stored.run_files import read_json, read_result, write_json
 
 
 class Training(NamedTuple):

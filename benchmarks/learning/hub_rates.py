@@ -15,7 +15,7 @@ from decentralized.benchmarks.cifar_arrays import register_images
 from decentralized.benchmarks.harness import OwnOptions, Report, benchmark, option
 from decentralized.benchmarks.stored_results import load_result
 from decentralized.benchmarks.tables import Table
-from decentralized.training.scoring.stage1 import open_finished_run
+from decentralized.scoring.stage1 import open_finished_run
 from decentralized.utils.config.parser import parse
 from decentralized.utils.config.pruning_flags import PruningConfig
 

@@ -15,7 +15,7 @@ from matplotlib.axes import Axes
 from matplotlib.figure import Figure
 from torch import Tensor
 
-from decentralized.utils.stored.run_files import PathLike
+from decentralized.storage.run_files import PathLike
 from decentralized.visualization.drawing.fonts import plain
 from decentralized.visualization.drawing.style import BLUE, GREY, save, style
 

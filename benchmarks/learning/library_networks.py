@@ -29,8 +29,8 @@ import decentralized as dl
 from decentralized.benchmarks.harness import OwnOptions, Report, benchmark, option
 from decentralized.benchmarks.tables import Table
 from decentralized.networks.input_size import read_required_size
+from decentralized.storage.run_files import read_predictions
 from decentralized.utils.errors import UsageError, in_short
-from decentralized.utils.stored.run_files import read_predictions
 
 OF_TORCHVISION = """
     alexnet convnext_tiny densenet121 efficientnet_b0 efficientnet_v2_s googlenet inception_v3 maxvit_t mnasnet0_5

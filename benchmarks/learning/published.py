@@ -27,9 +27,9 @@ from decentralized.benchmarks.settings import name_folder, run_quietly
 from decentralized.benchmarks.tables import Table
 from decentralized.main import main as train
 from decentralized.networks.architectures.mlp import mlp
+from decentralized.storage.run_files import MetricsLog, read_summary
 from decentralized.utils.dirichlet import dirichlet_partition
 from decentralized.utils.registry import NETWORKS, PARTITIONS
-from decentralized.utils.stored.run_files import MetricsLog, read_summary
 
 
 class Row(NamedTuple):

@@ -25,12 +25,12 @@ from decentralized.benchmarks.learning.from_random_weights import train_one_mode
 from decentralized.benchmarks.learning.photo_defaults import CHOOSING_SEEDS, spell_settings
 from decentralized.benchmarks.stored_results import load_result
 from decentralized.benchmarks.tables import Table
+from decentralized.storage.folder_reader import RunFolder
+from decentralized.storage.run_files import read_result
 from decentralized.utils.args import Config
 from decentralized.utils.config.parser import parse
 from decentralized.utils.errors import UsageError
 from decentralized.utils.registry import DATASETS
-from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.run_files import read_result
 
 SEEDS = (101, 102, 103)  # which have chosen nothing
 BESIDE_CNN = {"ring": "", "skewed": "--alpha 0.1", "all": "--mode all", "cifar100": ""}

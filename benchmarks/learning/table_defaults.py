@@ -21,10 +21,10 @@ from decentralized import main as main_command, main_pruned
 from decentralized.benchmarks.harness import POSITIVE, FurtherOptions, Report, benchmark, option
 from decentralized.benchmarks.settings import run_quietly
 from decentralized.benchmarks.tables import Table
+from decentralized.storage.folder_reader import RunFolder
+from decentralized.storage.run_files import read_json
 from decentralized.utils.args import Config
 from decentralized.utils.errors import UsageError
-from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.run_files import read_json
 
 LABELS = {
     "heart": "disease", "soybean": "Class", "credit": "default", "churn": "Churn", "concrete": "strength",

@@ -20,9 +20,9 @@ from decentralized import main as main_command
 from decentralized.benchmarks.harness import POSITIVE, FurtherOptions, Report, benchmark, loop_seeds, option
 from decentralized.benchmarks.settings import run_quietly
 from decentralized.benchmarks.tables import Table
+from decentralized.storage.folder_reader import RunFolder
+from decentralized.storage.run_files import read_json
 from decentralized.utils.args import Config
-from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.run_files import read_json
 
 FEATURES, LARGE_ROWS, SMALL_ROWS, TEST_ROWS = 20, 900, 8, 1500
 FLAGS = "--dataset_name table --label_column label --owner_column owner --model mlp --epochs 40".split()

@@ -22,15 +22,15 @@ from decentralized.benchmarks.harness import POSITIVE, FurtherOptions, Report, b
 from decentralized.benchmarks.pruning.ccs import select_by_ccs
 from decentralized.benchmarks.scores.stages import open_stages, parse_temporary
 from decentralized.benchmarks.tables import Table
+from decentralized.labels.margins import measure_margins
 from decentralized.pruning.choosing.kept_samples import select_kept_samples
 from decentralized.pruning.rules.cover import rank_samples
 from decentralized.pruning.rules.request import select_best
+from decentralized.scoring.stage1 import Stage1
+from decentralized.storage.run_result import Metric
 from decentralized.training.core.prepared_job import Job
-from decentralized.training.labels.margins import measure_margins
 from decentralized.training.protocols import load_protocol
-from decentralized.training.scoring.stage1 import Stage1
 from decentralized.utils.config.pruning_flags import PruningConfig
-from decentralized.utils.stored.run_result import Metric
 
 DEFAULT_SHARE = float(PruningConfig.train_ratio)
 SHARE = (lambda share: 0 < share < 1, "between 0 and 1")

@@ -24,9 +24,9 @@ from decentralized.benchmarks.scores.stages import open_stages, parse_temporary
 from decentralized.benchmarks.tables import Table
 from decentralized.pruning.choosing.kept_samples import select_kept_samples
 from decentralized.pruning.stage2.stage2_settings import configure_stage2
-from decentralized.training.scoring.stage1 import Stage1
+from decentralized.scoring.stage1 import Stage1
+from decentralized.storage.run_result import Metric
 from decentralized.training.setup.build import build
-from decentralized.utils.stored.run_result import Metric
 
 ALL = "all"
 SELECTIONS = ("random", "cover", "grow")

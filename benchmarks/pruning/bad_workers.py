@@ -19,8 +19,8 @@ from decentralized.pruning.jobs.prune import run_stage2
 from decentralized.pruning.stage2.placed_plan import resolve_plan
 from decentralized.pruning.stage2.stage2_record import Origin, Stage2
 from decentralized.pruning.stage2.stage2_run import train_by_plan
+from decentralized.scoring.stage1 import Stage1, open_stage1
 from decentralized.training.runner import each_seed
-from decentralized.training.scoring.stage1 import Stage1, open_stage1
 from decentralized.utils.config.pruning_flags import PruningConfig
 
 DEFAULTS = ("--bad_data", "1:label_flip", "--pruning_algorithm", "if", "--quiet")

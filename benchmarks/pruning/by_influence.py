@@ -35,14 +35,14 @@ from decentralized.benchmarks.pruning.cleanlab_filter import filter_samples
 from decentralized.benchmarks.tables import Table
 from decentralized.pruning.choosing.kept_samples import select_kept_samples
 from decentralized.pruning.jobs.refitted_models import refit_model
+from decentralized.scoring.stage1 import Stage1, open_stage1
+from decentralized.storage.run_files import read_json, write_json
+from decentralized.storage.tensor_files import load_tensor
 from decentralized.training.core.data_split import split_data
-from decentralized.training.scoring.stage1 import Stage1, open_stage1
 from decentralized.training.setup.build import build_on_split
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.digest import digest_tensors
 from decentralized.utils.registry import AUTO, INFLUENCE, RANDOM_SCORES, Share
-from decentralized.utils.stored.run_files import read_json, write_json
-from decentralized.utils.stored.tensor_files import load_tensor
 
 T = TypeVar("T")
 METHODS = ("if", "dice", "delete")

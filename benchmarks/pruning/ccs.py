@@ -9,7 +9,7 @@ import numpy as np
 from torch import Tensor
 
 from decentralized.pruning.rules.score_strata import keep_strata
-from decentralized.training.scoring.stage1 import Stage1
+from decentralized.scoring.stage1 import Stage1
 
 
 def select_by_ccs(stage1: Stage1, margins_n: np.ndarray, ratio: float, cutoff: float) -> Tensor:

@@ -16,12 +16,12 @@ from decentralized.benchmarks.pruning.against_chance import train_and_test
 from decentralized.data.checked.checked_data import list_given_parts
 from decentralized.data.checked.checked_reading import choose_table_options
 from decentralized.data.checked.user_table import read_user_table
+from decentralized.labels.label_check import check_labels
+from decentralized.labels.sample_record import SampleRecord
 from decentralized.pruning.jobs.cleaned_run import retrain_cleaned
+from decentralized.scoring.stage1 import FinishedRun
 from decentralized.training.core.data_split import load_data
 from decentralized.training.core.prepared_job import Job
-from decentralized.training.labels.label_check import check_labels
-from decentralized.training.labels.sample_record import SampleRecord
-from decentralized.training.scoring.stage1 import FinishedRun
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.errors import UsageError
 from decentralized.utils.random import numpy_rng

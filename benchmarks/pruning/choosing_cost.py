@@ -16,8 +16,8 @@ from decentralized.benchmarks.cifar_folders import list_image_flags
 from decentralized.benchmarks.harness import POSITIVE, FurtherOptions, Report, benchmark, option
 from decentralized.benchmarks.tables import Table
 from decentralized.pruning.choosing.kept_samples import select_kept_samples
+from decentralized.scoring.stage1 import Stage1, open_stage1
 from decentralized.training.protocols import load_protocol
-from decentralized.training.scoring.stage1 import Stage1, open_stage1
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.registry import AUTO
 

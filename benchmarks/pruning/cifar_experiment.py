@@ -36,14 +36,14 @@ from decentralized.pruning.jobs.refitted_models import refit_model
 from decentralized.pruning.retraining import train_again
 from decentralized.pruning.stage2.stage2_record import NewLabels, Origin, Stage2
 from decentralized.pruning.stage2.stage_comparison import read_sound_predictions
-from decentralized.training.scoring.stage1 import Stage1, open_finished_run, open_stage1
+from decentralized.scoring.stage1 import Stage1, open_finished_run, open_stage1
+from decentralized.storage.folder_reader import RunFolder
+from decentralized.storage.pruning_sentences import EQUAL_STEPS, is_unchanged
+from decentralized.storage.run_files import read_json, read_labels, read_partition
 from decentralized.utils.config.parser import parse
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.errors import UsageError
 from decentralized.utils.statistics import paired_interval
-from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.pruning_sentences import EQUAL_STEPS, is_unchanged
-from decentralized.utils.stored.run_files import read_json, read_labels, read_partition
 
 TRAINING = "--model squeezenet_bn --epochs 8 --threads 1 --resume --quiet"
 PAIRS = "--flip_labels 0.2 --flip_kind pairs"

@@ -24,12 +24,12 @@ from decentralized.pruning.jobs.prune import run_stage2
 from decentralized.pruning.stage2.placed_plan import resolve_plan
 from decentralized.pruning.stage2.stage2_record import Origin, Stage2
 from decentralized.pruning.stage2.stage2_run import train_by_plan
-from decentralized.training.scoring.stage1 import Stage1, open_stage1
+from decentralized.scoring.stage1 import Stage1, open_stage1
+from decentralized.storage.run_files import read_sources
+from decentralized.storage.tensor_files import load_tensor
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.errors import UsageError
 from decentralized.utils.registry import RANDOM_SCORES
-from decentralized.utils.stored.run_files import read_sources
-from decentralized.utils.stored.tensor_files import load_tensor
 from decentralized.workers.evaluation import compute_outputs
 
 FOLDS = 3

@@ -21,7 +21,7 @@ from decentralized.benchmarks.stored_results import load_result, time_command
 from decentralized.benchmarks.tables import Table
 from decentralized.pruning.jobs.refitted_models import refit_model
 from decentralized.pruning.stage2.stage2_course import LENGTH
-from decentralized.training.scoring.stage1 import open_finished_run
+from decentralized.scoring.stage1 import open_finished_run
 from decentralized.utils.config.parser import parse
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.errors import UsageError

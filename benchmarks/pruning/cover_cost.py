@@ -20,9 +20,9 @@ from decentralized.benchmarks.common import MIB, Probe
 from decentralized.benchmarks.harness import POSITIVE, FurtherOptions, Report, benchmark, option
 from decentralized.benchmarks.scores.stages import parse_temporary
 from decentralized.benchmarks.tables import Table
+from decentralized.labels.pruning_doubts import suspect_labels
 from decentralized.pruning.rules.cover import place_in_covers
-from decentralized.training.labels.pruning_doubts import suspect_labels
-from decentralized.training.scoring.stage1 import open_stage1, run_stage1
+from decentralized.scoring.stage1 import open_stage1, run_stage1
 from decentralized.utils.config.pruning_flags import PruningConfig
 
 

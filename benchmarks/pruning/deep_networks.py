@@ -30,21 +30,21 @@ from decentralized.benchmarks.harness import OwnOptions, Report, benchmark, opti
 from decentralized.benchmarks.image_subsets import link_subset, list_true_labels
 from decentralized.benchmarks.pruning.against_chance import train_and_test
 from decentralized.benchmarks.tables import Table
+from decentralized.labels.checked_run import prepare_check
+from decentralized.labels.label_check import judge_together
+from decentralized.labels.model_outputs import collect_outputs
+from decentralized.labels.refit.checked_judgement import judge_by_checked
+from decentralized.labels.sample_record import TRAIN
 from decentralized.pruning.choosing.kept_samples import select_kept_samples
 from decentralized.pruning.rules.stored_harm import load_harm
+from decentralized.scoring.stage1 import Stage1, open_stage1
+from decentralized.storage.run_files import read_json, write_json
 from decentralized.training.core.prepared_job import Job
-from decentralized.training.labels.checked_run import prepare_check
-from decentralized.training.labels.label_check import judge_together
-from decentralized.training.labels.model_outputs import collect_outputs
-from decentralized.training.labels.refit.checked_judgement import judge_by_checked
-from decentralized.training.labels.sample_record import TRAIN
-from decentralized.training.scoring.stage1 import Stage1, open_stage1
 from decentralized.utils.config.parser import parse
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.errors import UsageError
 from decentralized.utils.registry import AUTO
 from decentralized.utils.statistics import auroc
-from decentralized.utils.stored.run_files import read_json, write_json
 
 Results = dict[str, float]
 

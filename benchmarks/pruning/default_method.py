@@ -29,8 +29,8 @@ from decentralized.benchmarks.cifar_arrays import register_images
 from decentralized.benchmarks.harness import OwnOptions, Report, benchmark, option
 from decentralized.benchmarks.stored_results import load_result
 from decentralized.benchmarks.tables import Table
-from decentralized.training.scoring.recorded_run import RecordedRun
-from decentralized.training.scoring.stage1 import open_stage1
+from decentralized.scoring.recorded_run import RecordedRun
+from decentralized.scoring.stage1 import open_stage1
 from decentralized.utils.config.parser import parse
 from decentralized.utils.config.pruning_flags import PruningConfig
 

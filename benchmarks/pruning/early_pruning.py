@@ -23,12 +23,12 @@ from decentralized.benchmarks.stored_results import load_result, time_command
 from decentralized.benchmarks.tables import Table
 from decentralized.pruning.jobs.refitted_models import refit_model
 from decentralized.pruning.stage2.sample_results import open_trainings
+from decentralized.scoring.stage1 import FinishedRun, open_finished_run
+from decentralized.storage.folder_reader import RunFolder
+from decentralized.storage.run_files import read_json, read_partition
 from decentralized.training.core.data_split import load_data
-from decentralized.training.scoring.stage1 import FinishedRun, open_finished_run
 from decentralized.utils.config.parser import make_config
 from decentralized.utils.config.pruning_flags import PruningConfig
-from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.run_files import read_json, read_partition
 
 TRAINING = "--model cnn_quick --augment flip --no-compare_alone --threads 1 --quiet"
 PLAIN = "--epochs 8"

@@ -21,18 +21,18 @@ from decentralized.benchmarks.common import format_interval
 from decentralized.benchmarks.harness import FurtherOptions, Report, benchmark, option
 from decentralized.benchmarks.pruning.people_labels import link_images
 from decentralized.benchmarks.tables import Table
+from decentralized.labels.pruning_doubts import suspect_labels
 from decentralized.pruning.choosing.kept_samples import select_kept_samples
 from decentralized.pruning.jobs.prune import run_stage2
 from decentralized.pruning.stage2.stage_comparison import measure_difference
-from decentralized.training.labels.pruning_doubts import suspect_labels
-from decentralized.training.scoring.stage1 import Stage1, open_stage1
+from decentralized.scoring.stage1 import Stage1, open_stage1
+from decentralized.storage.folder_reader import RunFolder
+from decentralized.storage.pruning_sentences import format_share, name_pruning
+from decentralized.storage.run_files import read_json, write_json
 from decentralized.training.storage.run_folder import lock_run_folder
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.process.progress import say
 from decentralized.utils.registry import RANDOM_SCORES
-from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.pruning_sentences import format_share, name_pruning
-from decentralized.utils.stored.run_files import read_json, write_json
 
 
 class Pruning(NamedTuple):

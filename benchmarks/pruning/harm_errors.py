@@ -20,11 +20,11 @@ from decentralized.attribution import harm
 from decentralized.attribution.method import weigh_workers
 from decentralized.benchmarks.harness import POSITIVE, FurtherOptions, Report, benchmark, option
 from decentralized.benchmarks.tables import Table
+from decentralized.scoring.kfac_scores import score_folds
+from decentralized.scoring.method_limits import select_options
+from decentralized.scoring.score_cache import HARM_FOLDS
+from decentralized.scoring.stage1 import open_stage1
 from decentralized.training.runner import each_seed
-from decentralized.training.scoring.kfac_scores import score_folds
-from decentralized.training.scoring.method_limits import select_options
-from decentralized.training.scoring.score_cache import HARM_FOLDS
-from decentralized.training.scoring.stage1 import open_stage1
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.influence import join_parameters
 from decentralized.utils.process.progress import ignored

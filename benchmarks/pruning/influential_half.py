@@ -28,19 +28,19 @@ from decentralized.benchmarks.harness import OwnOptions, Report, benchmark, opti
 from decentralized.benchmarks.pruning.against_chance import retrain
 from decentralized.benchmarks.stored_results import load_result
 from decentralized.benchmarks.tables import Table
+from decentralized.labels.label_check import find_margins
+from decentralized.labels.record_store import load_record
 from decentralized.peers.pruning.validation_folds import FEWEST_FOLDS
 from decentralized.pruning.choosing.kept_samples import select_kept_samples
 from decentralized.pruning.jobs.prune import run_stage2
 from decentralized.pruning.rules import influential, triage
 from decentralized.pruning.rules.stored_harm import examine_run
-from decentralized.training.labels.label_check import find_margins
-from decentralized.training.labels.record_store import load_record
-from decentralized.training.scoring.stage1 import Stage1, open_stage1
+from decentralized.scoring.stage1 import Stage1, open_stage1
+from decentralized.storage.pruning_sentences import format_share
 from decentralized.utils.config.parser import parse
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.errors import UsageError
 from decentralized.utils.registry import DATASETS, RANDOM_SCORES
-from decentralized.utils.stored.pruning_sentences import format_share
 
 ALL, MARGIN, NO_BORDER, FEW_FOLDS = "noprune", "margin", "no border", "five folds"
 SEEDS = (101, 102, 103)  # which have chosen nothing

@@ -15,8 +15,8 @@ from decentralized.benchmarks.harness import FurtherOptions, Report, benchmark, 
 from decentralized.benchmarks.pruning.cover_cost import watch_memory
 from decentralized.benchmarks.scores.stages import parse_temporary
 from decentralized.benchmarks.tables import Table
-from decentralized.training.scoring.scoring_needs import estimate_scoring
-from decentralized.training.scoring.stage1 import open_stage1, run_stage1
+from decentralized.scoring.scoring_needs import estimate_scoring
+from decentralized.scoring.stage1 import open_stage1, run_stage1
 from decentralized.training.setup.build import build
 from decentralized.utils.config.pruning_flags import PruningConfig
 

@@ -17,9 +17,9 @@ from decentralized.benchmarks.common import cell
 from decentralized.benchmarks.harness import POSITIVE, FurtherOptions, Report, benchmark, option
 from decentralized.benchmarks.scores.stages import open_stages, parse_temporary
 from decentralized.benchmarks.tables import Table
-from decentralized.training.scoring import recorded_run
-from decentralized.training.scoring.audit import audit
-from decentralized.utils.stored.folder_reader import RunFolder
+from decentralized.scoring import recorded_run
+from decentralized.scoring.audit import audit
+from decentralized.storage.folder_reader import RunFolder
 
 
 class Options(FurtherOptions):

@@ -11,8 +11,8 @@ from typing import Any
 
 from decentralized.benchmarks.harness import OwnOptions, Report, benchmark, option
 from decentralized.benchmarks.pruning.against_cover import ALL, SELECTIONS, name_result
-from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.run_files import read_json, write_json
+from decentralized.storage.folder_reader import RunFolder
+from decentralized.storage.run_files import read_json, write_json
 from decentralized.visualization.drawing.style import save
 from decentralized.visualization.plots.audit_plots import draw_sweep
 

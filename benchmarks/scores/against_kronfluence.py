@@ -33,11 +33,11 @@ from decentralized.benchmarks.harness import POSITIVE, OwnOptions, Report, bench
 from decentralized.benchmarks.image_subsets import link_subset
 from decentralized.benchmarks.scores.halves import load_outputs, select_tests
 from decentralized.benchmarks.tables import Table
-from decentralized.training.scoring.audit import correlate_queries, measure_ceiling
-from decentralized.training.scoring.averaged_models import find_final_model
-from decentralized.training.scoring.query_scores import score_predictions, select_test_samples
-from decentralized.training.scoring.retrain import draw_groups
-from decentralized.training.scoring.stage1 import Stage1, open_stage1
+from decentralized.scoring.audit import correlate_queries, measure_ceiling
+from decentralized.scoring.averaged_models import find_final_model
+from decentralized.scoring.query_scores import score_predictions, select_test_samples
+from decentralized.scoring.retrain import draw_groups
+from decentralized.scoring.stage1 import Stage1, open_stage1
 from decentralized.utils.config.parser import parse
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.errors import UsageError

@@ -17,7 +17,7 @@ from decentralized.benchmarks.common import format_interval
 from decentralized.benchmarks.harness import FurtherOptions, Report, benchmark, option
 from decentralized.benchmarks.settings import ALGORITHMS, Changes, name_folder, run_quietly, spell_changes
 from decentralized.benchmarks.tables import Table
-from decentralized.utils.stored.run_files import read_json
+from decentralized.storage.run_files import read_json
 
 METHODS = ("cascade", "dice", "delete", "if")
 COMMON = ("--audit", "--methods", *METHODS, "--model", "mlp", "--epochs", "12", "--objective", "loss")

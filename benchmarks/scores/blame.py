@@ -20,9 +20,9 @@ from decentralized.benchmarks.common import cell
 from decentralized.benchmarks.harness import POSITIVE, FurtherOptions, Report, benchmark, option
 from decentralized.benchmarks.scores.stages import open_stages, parse_temporary
 from decentralized.benchmarks.tables import Table
-from decentralized.training.scoring.explain import find_queries
-from decentralized.training.scoring.query_scores import score_predictions
-from decentralized.training.scoring.stage1 import Stage1
+from decentralized.scoring.explain import find_queries
+from decentralized.scoring.query_scores import score_predictions
+from decentralized.scoring.stage1 import Stage1
 
 LOOKED_AT = 5
 DEFAULTS = "--model mlp --num_workers 6 --epochs 12 --flip_labels 0.1"

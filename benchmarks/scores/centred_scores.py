@@ -26,9 +26,9 @@ from decentralized.benchmarks.stored_results import load_result
 from decentralized.benchmarks.tables import Table
 from decentralized.pruning.choosing.kept_samples import select_kept_samples
 from decentralized.pruning.jobs.prune import prune
-from decentralized.training.scoring.audit import measure_changes
-from decentralized.training.scoring.retrain import draw_groups
-from decentralized.training.scoring.stage1 import Stage1, open_stage1
+from decentralized.scoring.audit import measure_changes
+from decentralized.scoring.retrain import draw_groups
+from decentralized.scoring.stage1 import Stage1, open_stage1
 from decentralized.utils.config.parser import parse
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.registry import AUTO

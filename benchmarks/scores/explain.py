@@ -15,9 +15,9 @@ import torch
 from decentralized.attribution.cascade import differentiate_run
 from decentralized.benchmarks.common import time_calls
 from decentralized.benchmarks.harness import POSITIVE, OwnOptions, Report, benchmark, option
+from decentralized.scoring.recorded_run import RecordedRun
+from decentralized.scoring.retrain import choose_fleet_size, train_replicas
 from decentralized.training.protocols import load_protocol
-from decentralized.training.scoring.recorded_run import RecordedRun
-from decentralized.training.scoring.retrain import choose_fleet_size, train_replicas
 from decentralized.training.setup.build import build
 from decentralized.utils.args import Config
 

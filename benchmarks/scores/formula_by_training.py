@@ -23,8 +23,8 @@ from decentralized.benchmarks.harness import OwnOptions, Report, benchmark, opti
 from decentralized.benchmarks.stored_results import load_result
 from decentralized.benchmarks.tables import Table
 from decentralized.pruning.jobs.prune import prune
-from decentralized.training.scoring import retrain
-from decentralized.training.scoring.stage1 import Stage1, open_stage1
+from decentralized.scoring import retrain
+from decentralized.scoring.stage1 import Stage1, open_stage1
 from decentralized.utils.config.parser import parse
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.statistics import spearman

@@ -10,12 +10,12 @@ from functools import partial
 import torch
 from torch import Tensor, nn
 
+from decentralized.scoring.retrain import draw_groups, reseed_job, train_replicas
+from decentralized.scoring.stage1 import Stage1
+from decentralized.storage.tensor_files import load_tensor
 from decentralized.training.protocols import load_protocol
-from decentralized.training.scoring.retrain import draw_groups, reseed_job, train_replicas
-from decentralized.training.scoring.stage1 import Stage1
 from decentralized.training.setup.build import change_length
 from decentralized.utils.digest import digest_tensors
-from decentralized.utils.stored.tensor_files import load_tensor
 from decentralized.workers.evaluation import compute_outputs
 
 REPEATS = 2

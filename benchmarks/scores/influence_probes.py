@@ -24,9 +24,9 @@ from decentralized.attribution.method import Options, compute_objective, score_s
 from decentralized.benchmarks.common import peak_memory, repeat_for
 from decentralized.benchmarks.scores.influence_if_part import compare_if
 from decentralized.networks import load_model
+from decentralized.scoring.recorded_run import RecordedRun
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.protocols.gossip import Gossip
-from decentralized.training.scoring.recorded_run import RecordedRun
 from decentralized.training.setup.build import build
 from decentralized.training.storage import checkpoint
 from decentralized.utils.args import Config

@@ -15,9 +15,9 @@ from pathlib import Path
 from decentralized.benchmarks.harness import FurtherOptions, Report, benchmark, option
 from decentralized.benchmarks.tables import Table
 from decentralized.pruning.rules.stored_harm import load_harm
-from decentralized.training.scoring.explain import explain
-from decentralized.training.scoring.retrain import train_replicas
-from decentralized.training.scoring.stage1 import open_stage1
+from decentralized.scoring.explain import explain
+from decentralized.scoring.retrain import train_replicas
+from decentralized.scoring.stage1 import open_stage1
 from decentralized.utils.config.pruning_flags import PruningConfig
 
 TIMED_SHARE = 0.2  # of an epoch

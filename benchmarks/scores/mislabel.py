@@ -32,12 +32,12 @@ from decentralized.data.core.arrays import Arrays
 from decentralized.data.corruption import corrupt
 from decentralized.pruning.choosing.ratio_choice import choose_ratio
 from decentralized.pruning.jobs.prune import run_stage2, write_node_view
-from decentralized.training.scoring.audit import audit, find_flipped_labels
-from decentralized.training.scoring.stage1 import open_stage1
+from decentralized.scoring.audit import audit, find_flipped_labels
+from decentralized.scoring.stage1 import open_stage1
+from decentralized.storage.run_files import read_json
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.registry import DATASETS, load
 from decentralized.utils.statistics import auroc, measure_detection
-from decentralized.utils.stored.run_files import read_json
 
 RATIOS = (0.85, 0.6)
 CHOICES = (0.95, 0.9, 0.85, 0.75, 0.6)

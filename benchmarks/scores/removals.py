@@ -20,9 +20,9 @@ from decentralized.benchmarks.common import cell
 from decentralized.benchmarks.harness import POSITIVE, FurtherOptions, Report, benchmark, option
 from decentralized.benchmarks.scores.stages import COMMON, METHODS, open_stages, parse_temporary
 from decentralized.benchmarks.tables import Table
-from decentralized.training.scoring.audit import measure_changes
-from decentralized.training.scoring.retrain import draw_groups
-from decentralized.training.scoring.stage1 import Stage1
+from decentralized.scoring.audit import measure_changes
+from decentralized.scoring.retrain import draw_groups
+from decentralized.scoring.stage1 import Stage1
 from decentralized.utils.statistics import lds
 
 SHARES = (0.05, 0.1, 0.2, 0.4)

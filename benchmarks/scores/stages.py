@@ -6,7 +6,7 @@ import dataclasses
 from collections.abc import Iterator
 
 from decentralized.benchmarks.harness import FurtherOptions, loop_seeds
-from decentralized.training.scoring.stage1 import Stage1, open_stage1
+from decentralized.scoring.stage1 import Stage1, open_stage1
 from decentralized.utils.config.pruning_flags import PruningConfig
 
 METHODS = ("cascade", "dice", "delete", "if", "random")

@@ -34,14 +34,14 @@ from decentralized.benchmarks.scores.trust_seeds import measure_cascade, tabulat
 from decentralized.benchmarks.tables import Table
 from decentralized.networks.architectures.cnn import smooth_variant
 from decentralized.networks.architectures.smooth import resnet9_pooled, resnet18_smooth
-from decentralized.training.scoring.audit import audit
-from decentralized.training.scoring.stage1 import open_stage1
+from decentralized.scoring.audit import audit
+from decentralized.scoring.stage1 import open_stage1
+from decentralized.storage.run_files import MetricsLog, read_record, write_json
 from decentralized.utils.config.parser import parse
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.digest import digest_json
 from decentralized.utils.errors import UsageError
 from decentralized.utils.registry import NETWORKS
-from decentralized.utils.stored.run_files import MetricsLog, read_record, write_json
 
 METHODS = ("cascade", "dice", "delete", "if")
 FRACTIONS = (0.01, 0.05)

@@ -14,7 +14,7 @@ import numpy as np
 from matplotlib.figure import Figure
 from scipy import stats
 
-from decentralized.utils.stored.run_files import PathLike
+from decentralized.storage.run_files import PathLike
 from decentralized.visualization.drawing.style import BLACK, BLUE, GREEN, GREY, ORANGE, save, styled
 
 GOOD = 0.8  # an LDS

@@ -12,9 +12,9 @@ from typing import Any
 
 from decentralized.benchmarks.common import format_interval
 from decentralized.benchmarks.tables import Table
-from decentralized.training.scoring.audit import measure_changes
-from decentralized.training.scoring.retrain import draw_groups
-from decentralized.training.scoring.stage1 import Stage1
+from decentralized.scoring.audit import measure_changes
+from decentralized.scoring.retrain import draw_groups
+from decentralized.scoring.stage1 import Stage1
 from decentralized.utils.statistics import lds
 
 

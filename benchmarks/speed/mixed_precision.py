@@ -32,12 +32,12 @@ from decentralized.benchmarks.common import median_ratio, take_warm_turns, time_
 from decentralized.benchmarks.harness import POSITIVE, OwnOptions, Report, benchmark, option
 from decentralized.benchmarks.stored_results import load_result
 from decentralized.benchmarks.tables import Table
+from decentralized.labels.record_store import load_record
 from decentralized.networks import load_model
-from decentralized.training.core.judge_features import open_network
-from decentralized.training.labels.record_store import load_record
-from decentralized.training.scoring.method_limits import select_options
-from decentralized.training.scoring.recorded_run import RecordedRun
-from decentralized.training.scoring.stage1 import Stage1, open_finished_run, open_stage1
+from decentralized.scoring.judge_features import open_network
+from decentralized.scoring.method_limits import select_options
+from decentralized.scoring.recorded_run import RecordedRun
+from decentralized.scoring.stage1 import Stage1, open_finished_run, open_stage1
 from decentralized.utils.config.parser import make_config
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.process.bfloat16 import find_support

@@ -7,9 +7,9 @@ from pathlib import Path
 
 from decentralized.data.core.arrays import Arrays
 from decentralized.data.corrections.correction_file import CorrectionFile
+from decentralized.storage.folder_reader import RunFolder
 from decentralized.utils.errors import UsageError, name_flag
 from decentralized.utils.process.shell_words import quote_word
-from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.wording import count_noun
 
 OTHER_CAUSES = (

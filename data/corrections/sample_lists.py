@@ -18,11 +18,11 @@ from decentralized.data.corrections.correction_file import BadRow, CorrectionRow
 from decentralized.data.corrections.label_cells import spell_loosely
 from decentralized.data.corrections.matching import SampleIndex, name_sample, parse_whole
 from decentralized.data.tables.table_files import SHEETS, plain_name, read_table
+from decentralized.storage.folder_reader import RunFolder
+from decentralized.storage.run_files import read_json, read_sources
 from decentralized.utils.digest import digest_json
 from decentralized.utils.errors import UsageError
 from decentralized.utils.files import read_bytes, read_lines
-from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.run_files import read_json, read_sources
 
 STAMP = re.compile(r"^#.*; data (\w{12}-\w{12})\s*$", re.MULTILINE)
 COUNT = re.compile(r"# (?:new labels of (\d+) samples|(\d+) samples that .* keeps)")  # in the first line

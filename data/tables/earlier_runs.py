@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from decentralized.data.core.file_search import listed
-from decentralized.utils.stored.folder_reader import RunFolder
+from decentralized.storage.folder_reader import RunFolder
 
 SCORES = RunFolder.score_table_path
 SIGNS = (  # a folder with all entries of one line holds results

@@ -17,9 +17,9 @@ import numpy as np
 import torch
 from torch import Tensor
 
+from decentralized.storage.run_result import Metric
 from decentralized.utils.errors import UsageError
 from decentralized.utils.registry import TASKS, load
-from decentralized.utils.stored.run_result import Metric
 
 
 class Task(ABC):

@@ -40,6 +40,9 @@ from decentralized.data.dataset_loader import Dataset
 from decentralized.data.readers.tokens import rules_of
 from decentralized.networks.model_files import read_metadata
 from decentralized.networks.weight_files import find_table_network, has_table_network
+from decentralized.storage.folder_reader import RunFolder
+from decentralized.storage.later_model import mention_later_model
+from decentralized.storage.sentences import DRAWING
 from decentralized.training.core.data_split import load_data
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.runner import train_seeds
@@ -53,9 +56,6 @@ from decentralized.utils.config.parser import make_config, read_flags
 from decentralized.utils.errors import UsageError, unknown_name
 from decentralized.utils.process.progress import say
 from decentralized.utils.registry import DATASETS, NETWORKS, get_reader_name, knows, spell_dataset
-from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.later_model import mention_later_model
-from decentralized.utils.stored.sentences import DRAWING
 from decentralized.utils.user_code import allow_all, is_own, short
 
 CHOICES = ("keep_samples", "drop_samples")

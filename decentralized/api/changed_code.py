@@ -28,6 +28,8 @@ from decentralized.api.behaviour import (
 from decentralized.api.sketches import Figure, parse_values
 from decentralized.api.stored_answers import find_first_stage, has_other_answers
 from decentralized.communication.topology import Topology
+from decentralized.storage.folder_reader import RunFolder
+from decentralized.storage.run_files import read_json, read_predictions
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.prediction.trained_model import open_model
 from decentralized.training.protocols import check_algorithm
@@ -42,8 +44,6 @@ from decentralized.utils.config.parser import parse
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.errors import UsageError, in_short
 from decentralized.utils.process.progress import say
-from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.run_files import read_json, read_predictions
 from decentralized.utils.user_code import is_own
 
 REGISTRIES: dict[str, dict[str, Any]] = {  # by the setting that names an entry

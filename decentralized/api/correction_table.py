@@ -11,7 +11,7 @@ import pandas as pd
 
 from decentralized.data.corrections.correction_file import COLUMNS
 from decentralized.data.tables.table_files import plain_name
-from decentralized.training.labels.label_listing import format_cell
+from decentralized.labels.label_listing import format_cell
 from decentralized.utils.digest import digest_json
 from decentralized.utils.errors import UsageError
 from decentralized.visualization.spreadsheet import write_table

@@ -12,8 +12,8 @@ import pandas as pd
 
 from decentralized.api.keywords import name_keywords, spell_note
 from decentralized.api.run_object import Run, show_in_notebooks
+from decentralized.storage.folder_reader import RunFolder
 from decentralized.utils.errors import unknown_name
-from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.user_code import parse_value
 
 if TYPE_CHECKING:

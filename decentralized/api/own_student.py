@@ -8,9 +8,9 @@ from typing import Any
 from decentralized.api.module_inputs import find_unscaled_form
 from decentralized.api.stored_answers import check_answers, read_answers, write_answers
 from decentralized.api.user_network import write_start
+from decentralized.storage.folder_reader import RunFolder
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.errors import UsageError
-from decentralized.utils.stored.folder_reader import RunFolder
 
 
 def check_student_inputs(student: Any, config: PruningConfig) -> None:

@@ -34,29 +34,39 @@ from decentralized.api.user_network import find_kept_network, restore_network
 from decentralized.attribution.own_scores import accept_rows
 from decentralized.data.columns.column_file import read_column_file
 from decentralized.data.columns.description import LABELS
+from decentralized.labels.earlier_corrections import list_corrections, tabulate_for_review
+from decentralized.labels.label_listing import list_caveats
+from decentralized.labels.label_results import write_results
+from decentralized.labels.record_store import load_record
 from decentralized.networks import find_head
 from decentralized.pruning.choosing.selections import announce_selections
 from decentralized.pruning.jobs.cleaned_run import retrain_cleaned
 from decentralized.pruning.jobs.prune import check_ratios, prune
 from decentralized.pruning.outputs.removal_reasons import publish_checked_data
 from decentralized.pruning.outputs.stage2_results import publish_stage2
+from decentralized.scoring.audit import audit
+from decentralized.scoring.explain import cut_texts, explain, find_queries, list_values
+from decentralized.scoring.method_limits import reads_last_model
+from decentralized.scoring.query_scores import Queries, name_quantity, score_predictions
+from decentralized.scoring.reliability import find_explainer
+from decentralized.scoring.score_cache import find_stored_scores, list_score_settings, list_unscored
+from decentralized.scoring.stage1 import Stage1, open_finished_run, open_stage1
+from decentralized.storage import pruning_sentences, score_sentences, sentences
+from decentralized.storage.cleaned_files import find_latest
+from decentralized.storage.folder_reader import RunFolder
+from decentralized.storage.origin_names import DEFAULT, UNKNOWN
+from decentralized.storage.run_files import read_json, read_metrics, read_partition, read_result
+from decentralized.storage.run_result import Result
+from decentralized.storage.score_files import find_current_scores, is_outdated, read_scores
+from decentralized.storage.stage_folders import is_stage, seeds_of, stages_of
+from decentralized.storage.tensor_files import read_tensors
+from decentralized.storage.upgrade import read_run_config
 from decentralized.training.core.frozen_features import take_raw_features
 from decentralized.training.export import export_model
-from decentralized.training.labels.earlier_corrections import list_corrections, tabulate_for_review
-from decentralized.training.labels.label_listing import list_caveats
-from decentralized.training.labels.label_results import write_results
-from decentralized.training.labels.record_store import load_record
 from decentralized.training.personal.personal_files import personalize_model
 from decentralized.training.prediction.model_object import Model
 from decentralized.training.prediction.trained_model import TrainedModel, open_model
 from decentralized.training.runner import summarize_seeds
-from decentralized.training.scoring.audit import audit
-from decentralized.training.scoring.explain import cut_texts, explain, find_queries, list_values
-from decentralized.training.scoring.method_limits import reads_last_model
-from decentralized.training.scoring.query_scores import Queries, name_quantity, score_predictions
-from decentralized.training.scoring.reliability import find_explainer
-from decentralized.training.scoring.score_cache import find_stored_scores, list_score_settings, list_unscored
-from decentralized.training.scoring.stage1 import Stage1, open_finished_run, open_stage1
 from decentralized.training.storage import checkpoint
 from decentralized.training.storage.resolve import find_pruning_folder
 from decentralized.training.storage.run_folder import lock_run_folder
@@ -70,16 +80,6 @@ from decentralized.utils.errors import UsageError, unknown_name
 from decentralized.utils.process.lock import UnwritableFolder
 from decentralized.utils.process.progress import say
 from decentralized.utils.registry import BASELINES, OF_OBJECT, Share, knows
-from decentralized.utils.stored import pruning_sentences, score_sentences, sentences
-from decentralized.utils.stored.cleaned_files import find_latest
-from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.origin_names import DEFAULT, UNKNOWN
-from decentralized.utils.stored.run_files import read_json, read_metrics, read_partition, read_result
-from decentralized.utils.stored.run_result import Result
-from decentralized.utils.stored.score_files import find_current_scores, is_outdated, read_scores
-from decentralized.utils.stored.stage_folders import is_stage, seeds_of, stages_of
-from decentralized.utils.stored.tensor_files import read_tensors
-from decentralized.utils.stored.upgrade import read_run_config
 from decentralized.workers.engines.row_layout import RowLayout
 
 if TYPE_CHECKING:

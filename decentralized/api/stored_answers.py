@@ -11,12 +11,12 @@ import torch
 
 from decentralized.api.behaviour import leave_no_trace
 from decentralized.api.sketches import Figure, parse_values, sketch_numbers
+from decentralized.storage.folder_reader import RunFolder
+from decentralized.storage.run_files import read_json, write_json
+from decentralized.storage.tensor_files import read_tensor_file
 from decentralized.training.prediction.trained_model import TrainedModel, avoid_fused_attention, open_model
 from decentralized.utils.digest import digest_json
 from decentralized.utils.errors import UsageError
-from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.run_files import read_json, write_json
-from decentralized.utils.stored.tensor_files import read_tensor_file
 
 SAMPLES, TEXTS = 8, 2
 ROUNDING = 1e-3  # share of the answers

@@ -9,9 +9,9 @@ from typing import Any
 from decentralized.api.run_object import Run
 from decentralized.peers.pruning.stored_prunings import read_pruning_verdict
 from decentralized.peers.pruning.team_verdict import ACCURACY, PRUNED, conclude_verdict
+from decentralized.storage.folder_reader import RunFolder
+from decentralized.storage.team_stages import STAGE2_FOLDER
 from decentralized.utils.errors import UsageError
-from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.team_stages import STAGE2_FOLDER
 
 
 class TeamPruning(Run):

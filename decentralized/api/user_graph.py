@@ -16,13 +16,13 @@ from decentralized.api.modules.code_digest import digest_code
 from decentralized.communication.graph_objects import count_dimensions, is_networkx_graph, read_graph
 from decentralized.communication.topology import Topology
 from decentralized.data.core.file_search import listed
+from decentralized.storage.folder_reader import RunFolder
+from decentralized.storage.run_files import read_json
 from decentralized.training.core.data_split import load_data
 from decentralized.utils.args import Config
 from decentralized.utils.digest import digest_tensors
 from decentralized.utils.errors import UsageError
 from decentralized.utils.registry import TOPOLOGIES, knows
-from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.run_files import read_json
 
 
 def register_graph(graph: Any, workers: int | None) -> tuple[str, int | None]:

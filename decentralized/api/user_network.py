@@ -29,13 +29,13 @@ from decentralized.networks.model_files import read_metadata
 from decentralized.networks.own_forms import check_one_input
 from decentralized.networks.trial_pass import copy_network
 from decentralized.networks.weight_files import resize_head
+from decentralized.storage.folder_reader import RunFolder
+from decentralized.storage.tensor_files import read_tensor_file, write_tensor_file
 from decentralized.training.prediction.model_object import Model
 from decentralized.utils.digest import digest_tensors
 from decentralized.utils.errors import UsageError, in_short
 from decentralized.utils.files import parse_json
 from decentralized.utils.registry import NETWORKS
-from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.tensor_files import read_tensor_file, write_tensor_file
 from decentralized.utils.user_code import list_options
 
 _of_runs: dict[tuple[str, Path], Any] = {}  # networks by their name and the folder of their run

@@ -13,10 +13,10 @@ import numpy as np
 from decentralized.api.behaviour import COMPUTED, MADE, TRAINED, copy_job, list_numbers, make_whole_fleet, widen_share
 from decentralized.api.sketches import Figure, digest_exactly, sketch_numbers
 from decentralized.communication.topology import Topology
+from decentralized.storage.folder_reader import RunFolder
+from decentralized.storage.run_files import read_metrics
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.protocols import load_protocol
-from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.run_files import read_metrics
 
 DATA = "the data"
 START, FIRST = "the loss at the start", "the first evaluation"

@@ -26,11 +26,11 @@ from matplotlib import pyplot as plt
 from torch import Tensor
 
 from decentralized.data.dataset_loader import EMBEDDED, Dataset
+from decentralized.scoring.stage1 import Stage1, open_stage1
+from decentralized.storage.run_files import write_json
 from decentralized.training.measuring.simple_models import linear_regression
-from decentralized.training.scoring.stage1 import Stage1, open_stage1
 from decentralized.utils.config.parser import parse
 from decentralized.utils.config.pruning_flags import PruningConfig
-from decentralized.utils.stored.run_files import write_json
 from decentralized.workers.evaluation import predictions
 
 # Rates and epochs were chosen for each way by the validation windows of seed 10, which is none of those reported.

@@ -23,12 +23,12 @@ sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
 import numpy as np
 from matplotlib import pyplot as plt
 
-from decentralized.training.scoring.stage1 import Stage1, open_stage1
+from decentralized.scoring.stage1 import Stage1, open_stage1
+from decentralized.storage.run_files import read_json, write_json
 from decentralized.utils.config.parser import parse
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.errors import UsageError, refusal
 from decentralized.utils.statistics import mean_interval
-from decentralized.utils.stored.run_files import read_json, write_json
 
 # Tried on seed 11, which is none of those that are reported; not tuned for each way of training.
 COMMON = """--dataset_name elpv --image_size 24 --augment crop_flip --model cnn --epochs 12 --eval_every 1000 --resume

@@ -22,11 +22,11 @@ os.environ.setdefault("OMP_NUM_THREADS", "1")
 
 from decentralized import main as train_command  # noqa: E402
 from decentralized.pruning.jobs.prune import write_node_view  # noqa: E402
-from decentralized.training.scoring.stage1 import open_stage1  # noqa: E402
+from decentralized.scoring.stage1 import open_stage1  # noqa: E402
+from decentralized.storage.run_files import read_confusion, read_json, read_labels, read_metrics, read_partition  # noqa: E402
 from decentralized.utils.config.parser import parse  # noqa: E402
 from decentralized.utils.config.pruning_flags import PruningConfig  # noqa: E402
 from decentralized.utils.errors import UsageError, refusal  # noqa: E402
-from decentralized.utils.stored.run_files import read_confusion, read_json, read_labels, read_metrics, read_partition  # noqa: E402
 from decentralized.visualization.drawing.style import BLUE, GREY, RED, category, save, style  # noqa: E402
 
 RESULTS = ROOT / "results" / "speech"

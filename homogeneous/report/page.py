@@ -6,8 +6,8 @@ from pathlib import Path
 
 import numpy as np
 
-from decentralized.utils.stored.run_files import read_record
-from decentralized.utils.stored.run_result import spell_metric
+from decentralized.storage.run_files import read_record
+from decentralized.storage.run_result import spell_metric
 from decentralized.visualization.plots.figures import find_pictures
 from decentralized.visualization.report.html_page import Cell, Report, Section, Table, Text, number
 from decentralized.visualization.report.page_frame import list_last_sections, make_page

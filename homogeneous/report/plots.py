@@ -11,8 +11,8 @@ from typing import Any
 import numpy as np
 from matplotlib.figure import Figure
 
-from decentralized.utils.stored.run_files import MetricsLog, PathLike, read_record
-from decentralized.utils.stored.run_result import spell_metric
+from decentralized.storage.run_files import MetricsLog, PathLike, read_record
+from decentralized.storage.run_result import spell_metric
 from decentralized.visualization.drawing.style import BLUE, GREY, RED, save, style
 
 WINDOW = 10  # walks that a mean of the learning curve is over

@@ -23,11 +23,11 @@ from decentralized.ledger.signing.keys import Keys
 from decentralized.ledger.signing.sample_digests import entry, salt_of, shard_entries
 from decentralized.ledger.signing.signed_records import has_sent
 from decentralized.ledger.signing.store import Store
+from decentralized.storage.run_files import read_record
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.protocols import load_protocol
 from decentralized.utils.digest import digest_json
 from decentralized.utils.errors import UsageError
-from decentralized.utils.stored.run_files import read_record
 
 Opening = dict[str, Any]
 

@@ -27,6 +27,7 @@ from decentralized.ledger.signing.observer import senders_of
 from decentralized.ledger.signing.sample_digests import shard_entries
 from decentralized.ledger.signing.signed_records import Record
 from decentralized.ledger.signing.store import Store
+from decentralized.storage.folder_reader import RunFolder
 from decentralized.training.core.prepared_job import Execution, Job
 from decentralized.training.protocols import load_protocol
 from decentralized.training.setup.build import build
@@ -37,7 +38,6 @@ from decentralized.utils.errors import UsageError
 from decentralized.utils.process.progress import Progress, ignored
 from decentralized.utils.random import permutations
 from decentralized.utils.registry import DATASETS, NETWORKS, OF_OBJECT, knows
-from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.workers.worker_vision import Fleet
 
 

@@ -21,9 +21,9 @@ from decentralized.ledger.signing import signed_records
 from decentralized.ledger.signing.keys import PUBLIC, is_digest, read_public
 from decentralized.ledger.signing.signed_records import Ledger, Record
 from decentralized.ledger.signing.store import Store
+from decentralized.storage.folder_reader import RunFolder
+from decentralized.storage.upgrade import is_older, upgrade_record
 from decentralized.utils.errors import UsageError
-from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.upgrade import is_older, upgrade_record
 from decentralized.utils.wording import count_noun
 
 
@@ -74,7 +74,7 @@ def verify(folder: Path, keys: list[str] | None = None, anchors: Iterable[str] =
 
     Raises :class:`Wrong`, and :class:`UsageError` where it is no ledger.
     """
-    from decentralized.utils.stored.run_files import read_record
+    from decentralized.storage.run_files import read_record
 
     ledger = Ledger(folder)
     lines = ledger.rounds()

@@ -19,12 +19,12 @@ import numpy as np
 
 from decentralized.ledger.checking.verify import Checked, Wrong, check_store, verify
 from decentralized.ledger.payment.recomputed_rounds import judge_rounds
+from decentralized.storage.folder_reader import RunFolder
+from decentralized.storage.run_files import read_json, read_record
+from decentralized.storage.score_files import find_current_scores, is_outdated, read_scores
 from decentralized.utils.digest import digest_tensors
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.shell_words import quote_word
-from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.run_files import read_json, read_record
-from decentralized.utils.stored.score_files import find_current_scores, is_outdated, read_scores
 
 Condition = Callable[[bool, str], None]
 SCORES = ("cascade", "dice", "delete", "if")

@@ -17,9 +17,9 @@ from typing import TYPE_CHECKING, Any
 
 from decentralized.ledger.payment.audited_values import Audited
 from decentralized.ledger.signing.store import Store, cid
+from decentralized.storage.run_files import read_json, read_record, write_json
 from decentralized.utils.errors import UsageError
 from decentralized.utils.files import read_bytes, replaced
-from decentralized.utils.stored.run_files import read_json, read_record, write_json
 
 if TYPE_CHECKING:
     from web3.contract import Contract

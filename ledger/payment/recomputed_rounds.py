@@ -9,10 +9,10 @@ from typing import Any
 
 from decentralized.ledger.checking.replay import CannotJudge, Replay, WrongRounds, chosen, job_of
 from decentralized.ledger.checking.verify import Checked, Wrong
+from decentralized.storage.run_files import read_record, write_json
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.command import refuse_without_memory
 from decentralized.utils.process.progress import bar
-from decentralized.utils.stored.run_files import read_record, write_json
 
 
 def judge_rounds(folder: Path, checked: Checked, dataset_path: str | None, is_begun: bool) -> dict[str, Any]:

@@ -18,9 +18,9 @@ from typing import Any
 from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
+from decentralized.storage.run_files import read_record, write_json
 from decentralized.utils.errors import UsageError
 from decentralized.utils.files import read_bytes
-from decentralized.utils.stored.run_files import read_record, write_json
 
 PUBLIC = "keys.json"
 NO_ONE = 0o077  # permissions that a private key must not give

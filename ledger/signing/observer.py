@@ -33,6 +33,9 @@ from decentralized.ledger.signing.signed_records import (
 )
 from decentralized.ledger.signing.state_digests import State, StateDigests, states_are_whole
 from decentralized.ledger.signing.store import Store
+from decentralized.storage.folder_reader import RunFolder
+from decentralized.storage.provenance import provenance
+from decentralized.storage.run_files import read_json, read_record, write_json
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.measuring.observers import Observer
 from decentralized.training.protocols import Round, load_protocol
@@ -40,9 +43,6 @@ from decentralized.training.storage.checkpoint import snapshot_interval
 from decentralized.training.trainer import Trainer
 from decentralized.utils.errors import UsageError
 from decentralized.utils.files import replaced
-from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.provenance import provenance
-from decentralized.utils.stored.run_files import read_json, read_record, write_json
 from decentralized.workers.parallel import distributed
 from decentralized.workers.robust import sent_rows
 

@@ -26,10 +26,10 @@ from typing import Any
 
 from decentralized.ledger.signing import merkle
 from decentralized.ledger.signing.keys import Keys, is_digest
+from decentralized.storage.run_files import MetricsLog
 from decentralized.utils.digest import digest_json
 from decentralized.utils.errors import UsageError
 from decentralized.utils.files import parse_json
-from decentralized.utils.stored.run_files import MetricsLog
 
 STATEMENT = "https://in-toto.io/Statement/v1"
 PAYLOAD = "application/vnd.in-toto+json"

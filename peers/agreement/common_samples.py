@@ -32,12 +32,12 @@ from decentralized.peers.agreement.own_samples import OwnSamples
 from decentralized.peers.agreement.slips import check_truth_words, compare_medians, compare_words
 from decentralized.peers.exchange.pools import Disagreement, Pool
 from decentralized.peers.upgrade import restore_reading
+from decentralized.storage.checked_json import Count, Positive
 from decentralized.training.core.fitting_length import choose_values
 from decentralized.training.core.image_size import resize_arrays
 from decentralized.utils.config.augmentation import may_mirror_own_images
 from decentralized.utils.digest import digest_json
 from decentralized.utils.errors import show_text
-from decentralized.utils.stored.checked_json import Count, Positive
 
 MOST_SAMPLES = 10**7  # of an owner: every other one keeps the order of so many
 TASKS = {"classification": "classes", "regression": "regression targets", "multilabel": "multi-label targets"}

@@ -17,8 +17,8 @@ from decentralized.data.tables.table_files import plain_name
 from decentralized.peers.agreement.common_columns import list_headings
 from decentralized.peers.agreement.own_samples import OwnSamples, OwnTable, read_own_samples
 from decentralized.peers.exchange.pools import Pool
+from decentralized.storage.checked_json import Count
 from decentralized.utils.errors import UsageError
-from decentralized.utils.stored.checked_json import Count
 
 LABEL_KINDS = {"classification": "classes", "regression": "value"}  # as --label_kind calls them
 

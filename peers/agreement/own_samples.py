@@ -34,6 +34,7 @@ from decentralized.data.tables.table_files import Table, plain_name
 from decentralized.peers.agreement.own_corrections import correct_own_labels
 from decentralized.peers.agreement.own_parts import OldParts, divide_samples, draw_validation_set
 from decentralized.peers.upgrade import restore_reading
+from decentralized.storage.formats import FORMAT
 from decentralized.training.core.data_split import load_data
 from decentralized.training.core.image_size import choose_image_size, may_choose_size
 from decentralized.utils.args import Config
@@ -42,7 +43,6 @@ from decentralized.utils.digest import digest_json, digest_tensors
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.notes import NoteKind, get_kind
 from decentralized.utils.random import derive_seed
-from decentralized.utils.stored.formats import FORMAT
 
 KINDS = {"imagefolder": "images", "table": "a table", "text": "texts"}
 

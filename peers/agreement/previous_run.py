@@ -24,11 +24,11 @@ from decentralized.peers.agreement.old_inputs import prepare_inputs, read_old_me
 from decentralized.peers.agreement.own_parts import OldParts
 from decentralized.peers.agreement.own_samples import OwnData
 from decentralized.peers.owner_state import read_folder_owner
+from decentralized.storage.checked_json import Record, read_json
+from decentralized.storage.formats import FORMAT
+from decentralized.storage.run_files import write_json
+from decentralized.storage.tensor_files import read_tensors, write_tensors
 from decentralized.utils.errors import UsageError
-from decentralized.utils.stored.checked_json import Record, read_json
-from decentralized.utils.stored.formats import FORMAT
-from decentralized.utils.stored.run_files import write_json
-from decentralized.utils.stored.tensor_files import read_tensors, write_tensors
 from decentralized.utils.wording import count_noun
 
 OLD_PARTS = "old_parts.json"  # in the folder of the next run, which then continues without the old one

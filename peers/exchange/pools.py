@@ -21,10 +21,10 @@ import numpy as np
 from decentralized.peers.exchange.journal import NEW_RUN
 from decentralized.peers.exchange.masks import COUNTS, STATISTICS, FixedPoint
 from decentralized.peers.exchange.post import Post
+from decentralized.storage.checked_json import Record
+from decentralized.storage.formats import FORMAT
 from decentralized.utils.errors import UsageError, show_text
 from decentralized.utils.files import parse_json
-from decentralized.utils.stored.checked_json import Record
-from decentralized.utils.stored.formats import FORMAT
 
 R = TypeVar("R")
 LARGEST_RECORD = 1 << 23  # bytes

@@ -13,27 +13,27 @@ from typing import Any
 import torch
 from torch import Tensor
 
+from decentralized.labels.checked_run import CheckedRun
+from decentralized.labels.earlier_corrections import tabulate_for_review
+from decentralized.labels.label_check import judge_labels, make_check
+from decentralized.labels.label_listing import list_caveats
+from decentralized.labels.label_noise import OtherOwners
+from decentralized.labels.label_results import write_results
+from decentralized.labels.returned.given_back import write_user_files
 from decentralized.peers.exchange.pools import Pool
 from decentralized.peers.learning.own_rounds import count_rounds
 from decentralized.peers.learning.team_job import TeamJob, make_baseline_job
 from decentralized.peers.learning.team_ridge import add_sums, sum_shard
-from decentralized.training.labels.checked_run import CheckedRun
-from decentralized.training.labels.earlier_corrections import tabulate_for_review
-from decentralized.training.labels.label_check import judge_labels, make_check
-from decentralized.training.labels.label_listing import list_caveats
-from decentralized.training.labels.label_noise import OtherOwners
-from decentralized.training.labels.label_results import write_results
-from decentralized.training.labels.returned.given_back import write_user_files
+from decentralized.scoring.score_cache import write_sample_scores
+from decentralized.storage.folder_reader import RunFolder
+from decentralized.storage.run_files import read_predictions
+from decentralized.storage.score_files import describe_weights
 from decentralized.training.measuring.final_result import FEWEST_TO_COMPARE, measure_lead
-from decentralized.training.scoring.score_cache import write_sample_scores
 from decentralized.training.storage.kept_models import choose_rounds, read_model
 from decentralized.training.train_alone import guard_baseline
 from decentralized.training.trainer import Trainer, train
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.progress import say
-from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.run_files import read_predictions
-from decentralized.utils.stored.score_files import describe_weights
 from decentralized.workers.evaluation import predictions
 
 

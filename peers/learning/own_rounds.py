@@ -20,6 +20,7 @@ from decentralized.peers.exchange.pools import Pool
 from decentralized.peers.exchange.post import TRAIN
 from decentralized.peers.learning.team_ridge import load_team_protocol
 from decentralized.peers.links.messages import Place
+from decentralized.storage.folder_reader import RunFolder
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.participants import Participants
 from decentralized.training.protocols import Protocol, Round, load_protocol
@@ -27,7 +28,6 @@ from decentralized.training.run_start import announce_mirroring
 from decentralized.training.storage import checkpoint
 from decentralized.training.storage.same_run import CannotGoOn, check_same_run
 from decentralized.utils.errors import UsageError
-from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.workers.worker_vision import Fleet
 
 

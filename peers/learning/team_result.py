@@ -16,9 +16,9 @@ from decentralized.peers.exchange.peer_fleet import PeerFleet
 from decentralized.peers.exchange.pools import Pool
 from decentralized.peers.exchange.post import FINISH
 from decentralized.peers.learning.team_job import Share, TeamJob
+from decentralized.storage.checked_json import Ids
 from decentralized.training.measuring.owner_figures import compute_answers
 from decentralized.training.protocols import load_protocol
-from decentralized.utils.stored.checked_json import Ids
 from decentralized.utils.wording import count_noun
 from decentralized.workers.worker_vision import Fleet
 

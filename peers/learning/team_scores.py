@@ -31,11 +31,11 @@ from decentralized.peers.exchange.post import SCORE
 from decentralized.peers.learning.own_rounds import count_rounds
 from decentralized.peers.learning.team_job import TeamJob
 from decentralized.peers.learning.team_ridge import add_sums, differentiate_together
+from decentralized.scoring.recorded_run import RecordedRun
+from decentralized.storage.tensor_files import Unfinished
 from decentralized.training.protocols import load_protocol
-from decentralized.training.scoring.recorded_run import RecordedRun
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.progress import Progress, bar, ignored
-from decentralized.utils.stored.tensor_files import Unfinished
 from decentralized.workers.derivatives import Derivatives
 from decentralized.workers.worker_vision import Fleet
 

@@ -20,12 +20,12 @@ from filelock import FileLock
 
 from decentralized.peers.private.accounting import add_epsilons, format_epsilon
 from decentralized.peers.private.private_terms import LARGEST_EPSILON, SMALLEST_EPSILON
+from decentralized.storage.checked_json import Count, Record, read_json
+from decentralized.storage.formats import FORMAT, check_format
+from decentralized.storage.run_files import write_json
 from decentralized.utils.errors import DamagedFile, UsageError, show_text
 from decentralized.utils.files import flush_folder
 from decentralized.utils.process.shell_words import quote_word
-from decentralized.utils.stored.checked_json import Count, Record, read_json
-from decentralized.utils.stored.formats import FORMAT, check_format
-from decentralized.utils.stored.run_files import write_json
 from decentralized.utils.wording import count_noun
 
 ROUNDING = 1e-6  # of an epsilon that was converted to mu and back

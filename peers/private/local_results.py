@@ -20,21 +20,21 @@ from torch import Tensor
 
 from decentralized.data.core.batches import Batches, FeatureSamples, Samples
 from decentralized.data.fingerprint import take_fingerprint
+from decentralized.labels.checked_run import CheckedRun
 from decentralized.peers.exchange.peer_fleet import PeerFleet
 from decentralized.peers.exchange.post import Post
 from decentralized.peers.learning import own_results
 from decentralized.peers.learning.team_job import TeamJob
 from decentralized.peers.private.private_samples import PrivateSamples
+from decentralized.storage.folder_reader import RunFolder
 from decentralized.training.core.frozen_features import collect_features
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.core.run_identity import identify_run
-from decentralized.training.labels.checked_run import CheckedRun
 from decentralized.training.measuring.run_end import FinalModels
 from decentralized.training.participants import Participants
 from decentralized.training.protocols import Protocol, Round, RoundPlan
 from decentralized.training.trainer import Trainer
 from decentralized.utils.process.machine import cores
-from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.wording import count_noun
 from decentralized.workers.worker_vision import Fleet
 

@@ -18,6 +18,12 @@ from torch import Tensor
 
 from decentralized.attribution import harm
 from decentralized.data.core.file_search import listed
+from decentralized.labels.checked_run import CheckedRun
+from decentralized.labels.label_check import find_margins, judge_labels, list_samples, make_check
+from decentralized.labels.label_listing import describe_removal, list_caveats
+from decentralized.labels.label_noise import OtherOwners
+from decentralized.labels.refit.picked_checks import has_picked_checks
+from decentralized.labels.sample_record import SampleRecord
 from decentralized.peers.exchange.pools import Pool
 from decentralized.peers.learning.own_results import pool_recognized, prepare_own_check
 from decentralized.peers.pruning.pruning_request import Pruning
@@ -27,19 +33,13 @@ from decentralized.pruning.rules import triage
 from decentralized.pruning.rules.influential import Demand, Learning, is_large
 from decentralized.pruning.rules.kept_counts import count_kept
 from decentralized.pruning.rules.stored_harm import describe_few_steps
+from decentralized.scoring.recorded_run import RecordedRun
+from decentralized.storage.checked_json import Count, Key
+from decentralized.storage.pruning_sentences import COVER, INFLUENTIAL, describe_triage, format_share
 from decentralized.training.core.prepared_job import Job
-from decentralized.training.labels.checked_run import CheckedRun
-from decentralized.training.labels.label_check import find_margins, judge_labels, list_samples, make_check
-from decentralized.training.labels.label_listing import describe_removal, list_caveats
-from decentralized.training.labels.label_noise import OtherOwners
-from decentralized.training.labels.refit.picked_checks import has_picked_checks
-from decentralized.training.labels.sample_record import SampleRecord
-from decentralized.training.scoring.recorded_run import RecordedRun
 from decentralized.training.trainer import Trainer
 from decentralized.utils.errors import UsageError, show_text
 from decentralized.utils.registry import AUTO
-from decentralized.utils.stored.checked_json import Count, Key
-from decentralized.utils.stored.pruning_sentences import COVER, INFLUENTIAL, describe_triage, format_share
 from decentralized.visualization.spreadsheet import write_table
 from decentralized.workers.evaluation import predictions
 

@@ -8,16 +8,16 @@ from pathlib import Path
 
 import numpy as np
 
+from decentralized.labels.earlier_corrections import tabulate_for_review
+from decentralized.labels.label_results import write_results
+from decentralized.labels.refit.picked_checks import has_picked_checks
+from decentralized.labels.returned.given_back import write_user_files
+from decentralized.labels.sample_record import SampleRecord
 from decentralized.peers.pruning.own_choice import Correction, Removal, Selection
 from decentralized.pruning.jobs.cleaned_run import select_samples, suggest_labels
-from decentralized.training.labels.earlier_corrections import tabulate_for_review
-from decentralized.training.labels.label_results import write_results
-from decentralized.training.labels.refit.picked_checks import has_picked_checks
-from decentralized.training.labels.returned.given_back import write_user_files
-from decentralized.training.labels.sample_record import SampleRecord
+from decentralized.storage.cleaned_files import find_unedited
+from decentralized.storage.folder_reader import RunFolder
 from decentralized.utils.files import replaced
-from decentralized.utils.stored.cleaned_files import find_unedited
-from decentralized.utils.stored.folder_reader import RunFolder
 
 PICTURE = RunFolder.label_check_path.name.replace(".json", ".png")
 

@@ -29,12 +29,12 @@ from decentralized.pruning.stage2 import stage2_plan
 from decentralized.pruning.stage2.stage2_course import Basis, mix_start
 from decentralized.pruning.stage2.stage2_plan import Training
 from decentralized.pruning.stage2.stage2_record import NewLabels, Origin, Stage2
+from decentralized.storage.checked_json import Positive
+from decentralized.storage.folder_reader import RunFolder
 from decentralized.training.core.run_identity import identify_run
 from decentralized.training.core.skew import make_batches
 from decentralized.training.trainer import Trainer
 from decentralized.utils.registry import AUTO, Share
-from decentralized.utils.stored.checked_json import Positive
-from decentralized.utils.stored.folder_reader import RunFolder
 
 
 @dataclass(frozen=True)

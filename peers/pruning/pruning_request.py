@@ -7,10 +7,10 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from decentralized.peers.exchange.pools import Disagreement, LinkedPool, TeamRefusal
+from decentralized.storage.pruning_sentences import CLEANINGS
 from decentralized.utils.config.pruning_flags import check_judge_name
 from decentralized.utils.errors import UsageError, show_text
 from decentralized.utils.registry import AUTO
-from decentralized.utils.stored.pruning_sentences import CLEANINGS
 
 METHODS = ("if", "cascade")
 NOT_LOADED = "(not loaded)"  # in a request, instead of the judge's digest

@@ -6,9 +6,9 @@ from pathlib import Path
 
 from decentralized.peers.pruning.pruning_request import Pruning
 from decentralized.peers.pruning.team_verdict import ACCURACY, PRUNED, Verdict, conclude_verdict, name_models
-from decentralized.utils.stored.checked_json import Record, read_json
-from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.stage_folders import stages_of
+from decentralized.storage.checked_json import Record, read_json
+from decentralized.storage.folder_reader import RunFolder
+from decentralized.storage.stage_folders import stages_of
 from decentralized.visualization.drawing.picture import Picture
 from decentralized.visualization.report.html_page import Cell, Headline, Table, Text, number
 

@@ -20,7 +20,7 @@ from decentralized.peers.learning.team_job import TeamJob
 from decentralized.peers.learning.team_scores import choose_scale
 from decentralized.peers.pruning.validation_folds import Validation, deal_own_samples
 from decentralized.pruning.rules.influential import measure_sizes
-from decentralized.training.scoring.recorded_run import RecordedRun
+from decentralized.scoring.recorded_run import RecordedRun
 from decentralized.utils import influence
 from decentralized.utils.errors import UsageError
 

@@ -23,13 +23,8 @@ from decentralized.peers.pruning.pruning_request import Pruning
 from decentralized.peers.upgrade import sums_verdict_guards
 from decentralized.pruning.stage2.fallback import ValidationSums, should_fall_back, sum_validation
 from decentralized.pruning.stage2.losing_groups import find_losing_classes, list_missed_classes
-from decentralized.training.measuring.final_result import figures_of, measure_lead
-from decentralized.training.measuring.guessing import is_guessing_classes
-from decentralized.training.measuring.owner_figures import compute_answers
-from decentralized.utils.registry import AUTO, AUTO_SELECTION
-from decentralized.utils.statistics import FEWEST_TO_COMPARE, paired_interval
-from decentralized.utils.stored.checked_json import Count, Key
-from decentralized.utils.stored.pruning_sentences import (
+from decentralized.storage.checked_json import Count, Key
+from decentralized.storage.pruning_sentences import (
     EQUAL_STEPS,
     NOTHING_REMOVED,
     SUBJECTS,
@@ -39,8 +34,13 @@ from decentralized.utils.stored.pruning_sentences import (
     describe_verdict,
     spell_method,
 )
-from decentralized.utils.stored.run_result import Metric
-from decentralized.utils.stored.sentences import WORSE, describe_relation
+from decentralized.storage.run_result import Metric
+from decentralized.storage.sentences import WORSE, describe_relation
+from decentralized.training.measuring.final_result import figures_of, measure_lead
+from decentralized.training.measuring.guessing import is_guessing_classes
+from decentralized.training.measuring.owner_figures import compute_answers
+from decentralized.utils.registry import AUTO, AUTO_SELECTION
+from decentralized.utils.statistics import FEWEST_TO_COMPARE, paired_interval
 from decentralized.workers.evaluation import losses_of_each, predictions
 
 ALL, PRUNED, RANDOM = range(3)

@@ -15,6 +15,9 @@ import numpy as np
 import torch
 from torch import Tensor
 
+from decentralized.labels.label_listing import describe_removal, list_caveats
+from decentralized.labels.pruning_doubts import suspect_labels
+from decentralized.labels.record_store import load_record
 from decentralized.pruning.rules.kept_counts import describe_true_share
 from decentralized.pruning.rules.lone_samples import add_second_samples, list_lone_shards
 from decentralized.pruning.rules.request import Request
@@ -24,16 +27,13 @@ from decentralized.pruning.rules.triage import keep_sound, store_marks
 from decentralized.pruning.stage2.stage2_plan import draw_as_many
 from decentralized.pruning.stage2.stage2_record import Origin, Stage2, count_steps_and_folds, find_controlled_method
 from decentralized.pruning.stage2.stage2_settings import configure_stage2
-from decentralized.training.labels.label_listing import describe_removal, list_caveats
-from decentralized.training.labels.pruning_doubts import suspect_labels
-from decentralized.training.labels.record_store import load_record
-from decentralized.training.scoring.score_cache import load_pruning_scores
-from decentralized.training.scoring.stage1 import Stage1
+from decentralized.scoring.score_cache import load_pruning_scores
+from decentralized.scoring.stage1 import Stage1
+from decentralized.storage.pruning_sentences import format_share
+from decentralized.storage.stopwatch import CHOOSING, count_time
 from decentralized.training.setup.build import build
 from decentralized.utils.process.progress import say_once, within
 from decentralized.utils.registry import AUTO, Share, get_selection_entry, import_place
-from decentralized.utils.stored.pruning_sentences import format_share
-from decentralized.utils.stored.stopwatch import CHOOSING, count_time
 from decentralized.utils.wording import count_noun
 
 

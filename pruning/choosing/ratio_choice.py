@@ -13,16 +13,16 @@ import torch
 from torch import Tensor
 
 from decentralized.pruning.choosing.kept_samples import keep_share
-from decentralized.training.scoring import retrain
-from decentralized.training.scoring.retrain import StoredResults, train_replicas
-from decentralized.training.scoring.score_cache import compute_t_statistics, load_scores_by_fold, select_fold
-from decentralized.training.scoring.stage1 import Stage1, describe_objective
+from decentralized.scoring import retrain
+from decentralized.scoring.retrain import StoredResults, train_replicas
+from decentralized.scoring.score_cache import compute_t_statistics, load_scores_by_fold, select_fold
+from decentralized.scoring.stage1 import Stage1, describe_objective
+from decentralized.storage.pruning_sentences import describe_choice
+from decentralized.storage.stopwatch import CHOOSING, count_time
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.digest import digest_tensors
 from decentralized.utils.process.progress import bar, say
 from decentralized.utils.statistics import mean_interval
-from decentralized.utils.stored.pruning_sentences import describe_choice
-from decentralized.utils.stored.stopwatch import CHOOSING, count_time
 
 
 @count_time(CHOOSING)

@@ -7,6 +7,7 @@ from collections.abc import Callable
 from typing import Any
 
 from decentralized.data.tasks.task import Task
+from decentralized.storage.pruning_sentences import UNSCORED, format_share
 from decentralized.training.core.data_split import load_data
 from decentralized.training.core.new_labels import KINDS
 from decentralized.training.core.prepared_job import Job
@@ -25,7 +26,6 @@ from decentralized.utils.registry import (
     is_own_selection,
     load,
 )
-from decentralized.utils.stored.pruning_sentences import UNSCORED, format_share
 from decentralized.utils.user_code import short
 
 CLASSES = "one class per sample"

@@ -17,14 +17,14 @@ import numpy as np
 import torch
 from torch import Tensor
 
+from decentralized.labels.refit.checked_judgement import can_refit
+from decentralized.labels.sample_record import SampleRecord
 from decentralized.pruning.jobs.refitted_models import add_refits
 from decentralized.pruning.retraining import train_and_compare
 from decentralized.pruning.stage2.stage2_plan import plan_corrected_data
 from decentralized.pruning.stage2.stage2_record import NewLabels, Origin, Stage2
+from decentralized.scoring.stage1 import FinishedRun
 from decentralized.training.core.new_labels import read_new_labels
-from decentralized.training.labels.refit.checked_judgement import can_refit
-from decentralized.training.labels.sample_record import SampleRecord
-from decentralized.training.scoring.stage1 import FinishedRun
 
 
 def count_suspects(check: SampleRecord) -> int:

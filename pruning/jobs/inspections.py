@@ -6,14 +6,14 @@ from typing import Any
 
 from decentralized.pruning.jobs import prune
 from decentralized.pruning.stage2.folders import check_stage2
-from decentralized.training.scoring import audit, edges, explain, reliability
-from decentralized.training.scoring.stage1 import FinishedRun, Stage1
+from decentralized.scoring import audit, edges, explain, reliability
+from decentralized.scoring.stage1 import FinishedRun, Stage1
+from decentralized.storage import pruning_sentences, score_sentences
+from decentralized.storage.folder_reader import RunFolder
+from decentralized.storage.run_result import Result
+from decentralized.storage.stopwatch import AUDITING, count_time
 from decentralized.training.train_alone import train_baselines
 from decentralized.utils.config.pruning_flags import PruningConfig
-from decentralized.utils.stored import pruning_sentences, score_sentences
-from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.run_result import Result
-from decentralized.utils.stored.stopwatch import AUDITING, count_time
 from decentralized.visualization.reading.alone_comparison import choose_comparison, describe_alone_comparison
 
 

@@ -26,20 +26,20 @@ from decentralized.pruning.stage2.placed_plan import derive_full_control, resolv
 from decentralized.pruning.stage2.stage2_record import describe_check_failure, describe_selection
 from decentralized.pruning.stage2.stage2_run import Trained, train_by_plan
 from decentralized.pruning.stage2.stage_comparison import describe_judging, describe_training_change
+from decentralized.scoring.formulas import is_centred
+from decentralized.scoring.own_methods import describe_formula
+from decentralized.scoring.reliability import doubt_scores
+from decentralized.scoring.score_cache import load_scores, select_fold
+from decentralized.scoring.stage1 import Stage1
+from decentralized.storage.folder_reader import RunFolder
+from decentralized.storage.run_files import write_json
+from decentralized.storage.run_result import Metric
 from decentralized.training.core.validation_set import advise_more_validation
-from decentralized.training.scoring.formulas import is_centred
-from decentralized.training.scoring.own_methods import describe_formula
-from decentralized.training.scoring.reliability import doubt_scores
-from decentralized.training.scoring.score_cache import load_scores, select_fold
-from decentralized.training.scoring.stage1 import Stage1
 from decentralized.training.storage.sweep_files import write_sweep
 from decentralized.utils.errors import UsageError
 from decentralized.utils.influence import select_steps
 from decentralized.utils.process.progress import bar, within
 from decentralized.utils.registry import AUTO, Share
-from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.run_files import write_json
-from decentralized.utils.stored.run_result import Metric
 
 
 def prune(

@@ -6,6 +6,7 @@ from pathlib import Path
 from typing import Any
 
 from decentralized.data.checked.checked_reading import OF_USERS
+from decentralized.labels.sample_record import SampleRecord
 from decentralized.pruning.jobs.inspections import has_advice
 from decentralized.pruning.jobs.prune import write_node_view
 from decentralized.pruning.outputs.across_seeds import SUMMARIES, summarize_comparisons
@@ -14,22 +15,21 @@ from decentralized.pruning.outputs.removal_reasons import read_used_record
 from decentralized.pruning.outputs.stage2_results import publish_stage2
 from decentralized.pruning.stage2.folders import comparison_name
 from decentralized.pruning.stage2.stage_comparison import locate_compared
-from decentralized.training.labels.sample_record import SampleRecord
-from decentralized.training.scoring.stage1 import FinishedRun, Stage1, sheet_of
-from decentralized.utils.process.shell_words import quote_word
-from decentralized.utils.stored.cleaned_files import find_latest
-from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.later_model import locate_new_model
-from decentralized.utils.stored.pruning_sentences import (
+from decentralized.scoring.stage1 import FinishedRun, Stage1, sheet_of
+from decentralized.storage.cleaned_files import find_latest
+from decentralized.storage.folder_reader import RunFolder
+from decentralized.storage.later_model import locate_new_model
+from decentralized.storage.pruning_sentences import (
     advise_score_control,
     describe_comparison,
     find_result,
     has_fallen_back,
     recommend_stage1,
 )
-from decentralized.utils.stored.run_result import Metric
-from decentralized.utils.stored.score_files import name_with_formula
-from decentralized.utils.stored.sentences import announce_drawing, describe_old_report
+from decentralized.storage.run_result import Metric
+from decentralized.storage.score_files import name_with_formula
+from decentralized.storage.sentences import announce_drawing, describe_old_report
+from decentralized.utils.process.shell_words import quote_word
 
 
 def publish_run(stage1: FinishedRun, results: dict[str, Any], check: SampleRecord | None = None) -> None:

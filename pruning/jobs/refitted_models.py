@@ -19,27 +19,21 @@ import numpy as np
 import torch
 from torch import Tensor
 
+from decentralized.labels.checked_run import prepare_check
+from decentralized.labels.refit.checked_correction import draw_stand_ins, refit_last_layer
+from decentralized.labels.refit.checked_judgement import find_spared, list_fold_groups
+from decentralized.labels.refit.layer_inputs import NoLastLayer, read_features, read_layer, replace_layer
 from decentralized.pruning.stage2.losing_groups import list_missed_classes
 from decentralized.pruning.stage2.sample_results import compare_losses, measure_test_losses, open_trainings
 from decentralized.pruning.stage2.stage_comparison import read_sound_predictions, write_comparison
+from decentralized.scoring.stage1 import FinishedRun
+from decentralized.storage.folder_reader import RunFolder
+from decentralized.storage.pruning_sentences import describe_verdict, find_unpruned
+from decentralized.storage.run_files import read_json, write_atomically, write_confusion, write_json, write_predictions
+from decentralized.storage.run_result import Metric
 from decentralized.training.core.prepared_job import Job
-from decentralized.training.labels.checked_run import prepare_check
-from decentralized.training.labels.refit.checked_correction import draw_stand_ins, refit_last_layer
-from decentralized.training.labels.refit.checked_judgement import find_spared, list_fold_groups
-from decentralized.training.labels.refit.layer_inputs import NoLastLayer, read_features, read_layer, replace_layer
 from decentralized.training.measuring.final_result import figures_of, measure_lead, write_model
-from decentralized.training.scoring.stage1 import FinishedRun
 from decentralized.utils.process.progress import say
-from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.pruning_sentences import describe_verdict, find_unpruned
-from decentralized.utils.stored.run_files import (
-    read_json,
-    write_atomically,
-    write_confusion,
-    write_json,
-    write_predictions,
-)
-from decentralized.utils.stored.run_result import Metric
 from decentralized.workers.evaluation import compute_outputs
 
 # What the summary of a refitted model takes from that of its stage. All else there describes other models.

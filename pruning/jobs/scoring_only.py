@@ -7,18 +7,18 @@ from pathlib import Path
 from typing import Any
 
 from decentralized.pruning.outputs.score_table import join_score_tables, write_score_table
-from decentralized.training.scoring.method_limits import reads_last_model
-from decentralized.training.scoring.reliability import suggest_smooth_network
-from decentralized.training.scoring.scoring_needs import plan_for_methods
-from decentralized.training.scoring.stage1 import open_stage1, run_stage1
+from decentralized.scoring.method_limits import reads_last_model
+from decentralized.scoring.reliability import suggest_smooth_network
+from decentralized.scoring.scoring_needs import plan_for_methods
+from decentralized.scoring.stage1 import open_stage1, run_stage1
+from decentralized.storage.folder_reader import RunFolder
+from decentralized.storage.run_result import Result
+from decentralized.storage.sentences import describe_guessing, describe_result
 from decentralized.utils.config.conditions import check_options
 from decentralized.utils.config.idle_flags import check_given
 from decentralized.utils.config.parser import make_config
 from decentralized.utils.config.pruning_flags import SCORING_FLAGS, PruningConfig
 from decentralized.utils.registry import EXACT_METHOD
-from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.run_result import Result
-from decentralized.utils.stored.sentences import describe_guessing, describe_result
 
 
 def configure_command(given: Mapping[str, Any]) -> tuple[PruningConfig, list[str]]:

@@ -9,12 +9,12 @@ from typing import Any
 from decentralized.pruning.jobs.publishing import summarize
 from decentralized.pruning.jobs.scoring_only import configure_command, join_scores, score_seed
 from decentralized.pruning.outputs.training_plan import describe_plan
+from decentralized.storage.stopwatch import time_command
 from decentralized.training.runner import each_seed
 from decentralized.training.storage.resolve import find_pruning_folder, resolve_command
 from decentralized.training.storage.run_folder import describe_progress, lock_run_folder
 from decentralized.utils.process.command import explain_interrupt
 from decentralized.utils.process.pending_results import run_each
-from decentralized.utils.stored.stopwatch import time_command
 
 
 def run_seeds(user_flags: Mapping[str, Any], run: Callable[[Any], dict[str, Any]]) -> None:

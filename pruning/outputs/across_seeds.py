@@ -15,14 +15,14 @@ import numpy as np
 from decentralized.attribution.method import get_title
 from decentralized.pruning.stage2.losing_groups import find_losers_over_seeds
 from decentralized.pruning.stage2.stage_comparison import locate_compared, write_comparison
-from decentralized.training.scoring.audit import Detection
+from decentralized.scoring.audit import Detection
+from decentralized.storage import pruning_sentences, sentences
+from decentralized.storage.folder_reader import RunFolder
+from decentralized.storage.run_files import write_json
+from decentralized.storage.run_result import BESIDE, Metric
 from decentralized.training.storage.sweep_files import write_sweep
 from decentralized.utils.significance import subtract_seeds
 from decentralized.utils.statistics import share_interval
-from decentralized.utils.stored import pruning_sentences, sentences
-from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.run_files import write_json
-from decentralized.utils.stored.run_result import BESIDE, Metric
 
 STAGES = ("stage2", "control", "stage1")
 

@@ -7,19 +7,19 @@ from typing import Any
 
 from scipy.stats import fisher_exact
 
-from decentralized.training.core.judge_features import choose_training_side
-from decentralized.training.labels.label_listing import has_seen_tests
-from decentralized.training.labels.pretrained_judge import CHANCE
-from decentralized.training.labels.sample_record import SampleRecord
-from decentralized.training.scoring.stage1 import FinishedRun
+from decentralized.labels.label_listing import has_seen_tests
+from decentralized.labels.pretrained_judge import CHANCE
+from decentralized.labels.sample_record import SampleRecord
+from decentralized.scoring.judge_features import choose_training_side
+from decentralized.scoring.stage1 import FinishedRun
+from decentralized.storage.cleaned_files import find_unedited
+from decentralized.storage.folder_reader import RunFolder
+from decentralized.storage.later_model import locate_new_model
+from decentralized.storage.pruning_sentences import find_result
 from decentralized.utils.args import Config, PartitionFlags, ShardFlags
 from decentralized.utils.config.data_flags import ColumnFlags
 from decentralized.utils.config.fields import select_group
 from decentralized.utils.process.shell_words import quote_word
-from decentralized.utils.stored.cleaned_files import find_unedited
-from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.later_model import locate_new_model
-from decentralized.utils.stored.pruning_sentences import find_result
 
 # With these, a new run has the same samples in the same parts.
 SAME_SAMPLES = "checked_labels image_fit val_fraction max_train seed num_workers device results_dir".split()

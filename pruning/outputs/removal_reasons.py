@@ -8,6 +8,9 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
+from decentralized.labels.record_store import read_parts, read_record, store_parts
+from decentralized.labels.returned.given_back import write_user_files
+from decentralized.labels.sample_record import SampleRecord
 from decentralized.pruning.outputs.row_changes import (
     inherit_changes,
     list_changes,
@@ -16,16 +19,13 @@ from decentralized.pruning.outputs.row_changes import (
     write_changes,
     write_verdicts,
 )
-from decentralized.training.labels.record_store import read_parts, read_record, store_parts
-from decentralized.training.labels.returned.given_back import write_user_files
-from decentralized.training.labels.sample_record import SampleRecord
-from decentralized.training.scoring.stage1 import FinishedRun, Stage1
+from decentralized.scoring.stage1 import FinishedRun, Stage1
+from decentralized.storage.cleaned_files import find_unedited, write_sparing_edits
+from decentralized.storage.folder_reader import RunFolder
+from decentralized.storage.pruning_sentences import find_result, is_unchanged
+from decentralized.storage.run_files import read_json
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.progress import say
-from decentralized.utils.stored.cleaned_files import find_unedited, write_sparing_edits
-from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.pruning_sentences import find_result, is_unchanged
-from decentralized.utils.stored.run_files import read_json
 
 
 def publish_record(run: FinishedRun, record: SampleRecord) -> list[str]:

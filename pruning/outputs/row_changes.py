@@ -12,19 +12,19 @@ from typing import Any
 
 import numpy as np
 
+from decentralized.labels.returned.row_verdicts import judge_rows
+from decentralized.labels.sample_record import RowChange, SampleRecord
 from decentralized.pruning.stage2.folders import read_pruning
+from decentralized.scoring.own_methods import strip_code
+from decentralized.scoring.stage1 import FinishedRun
+from decentralized.storage.folder_reader import RunFolder
+from decentralized.storage.pruning_sentences import describe_kept, get_selection, name_pruning
+from decentralized.storage.run_files import read_json, read_partition, write_json
 from decentralized.training.core.data_split import read_dropped_ids
 from decentralized.training.core.new_labels import read_new_labels
-from decentralized.training.labels.returned.row_verdicts import judge_rows
-from decentralized.training.labels.sample_record import RowChange, SampleRecord
-from decentralized.training.scoring.own_methods import strip_code
-from decentralized.training.scoring.stage1 import FinishedRun
 from decentralized.utils.digest import digest_json
 from decentralized.utils.errors import UsageError
 from decentralized.utils.registry import get_selection_entry
-from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.pruning_sentences import describe_kept, get_selection, name_pruning
-from decentralized.utils.stored.run_files import read_json, read_partition, write_json
 
 Changes = dict[int, RowChange]
 EARLIER, LEFT_OUT = "earlier pruning", "left out"

@@ -15,19 +15,19 @@ from typing import Any
 
 import numpy as np
 
+from decentralized.labels.record_store import read_record
 from decentralized.pruning.stage2.folders import comparison_name
-from decentralized.training.labels.record_store import read_record
-from decentralized.training.scoring.formulas import has_two_formulas, strip_formula
-from decentralized.training.scoring.own_methods import strip_code
-from decentralized.training.scoring.score_cache import list_unscored
-from decentralized.training.scoring.stage1 import Stage1
+from decentralized.scoring.formulas import has_two_formulas, strip_formula
+from decentralized.scoring.own_methods import strip_code
+from decentralized.scoring.score_cache import list_unscored
+from decentralized.scoring.stage1 import Stage1
+from decentralized.storage.cleaned_files import find_latest, write_sparing_edits
+from decentralized.storage.folder_reader import RunFolder
+from decentralized.storage.pruning_sentences import has_fallen_back, spell_formula
+from decentralized.storage.run_files import read_json, read_partition
+from decentralized.storage.score_files import is_outdated, read_scores, strip_digest
 from decentralized.training.storage.listed_copies import name_labels
 from decentralized.utils.errors import UsageError
-from decentralized.utils.stored.cleaned_files import find_latest, write_sparing_edits
-from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.pruning_sentences import has_fallen_back, spell_formula
-from decentralized.utils.stored.run_files import read_json, read_partition
-from decentralized.utils.stored.score_files import is_outdated, read_scores, strip_digest
 from decentralized.visualization.reading.sample_scores import owners_of
 from decentralized.visualization.spreadsheet import encode_table
 

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from typing import Any
 
+from decentralized.labels.sample_record import SampleRecord
 from decentralized.pruning.outputs.removal_reasons import publish_checked_data, publish_pruned_data, remember_changes
 from decentralized.pruning.outputs.score_table import write_score_table
-from decentralized.training.labels.sample_record import SampleRecord
-from decentralized.training.scoring.stage1 import FinishedRun, Stage1
+from decentralized.scoring.stage1 import FinishedRun, Stage1
 
 
 def publish_stage2(

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from decentralized.pruning.stage2.placed_plan import has_full_control, has_random_control
 from decentralized.pruning.stage2.stage2_record import Origin
+from decentralized.storage.folder_reader import RunFolder
+from decentralized.storage.pruning_sentences import EQUAL_STEPS, format_share
+from decentralized.storage.sentences import describe_trainings
 from decentralized.training.storage.resolve import find_pruning_folder
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.registry import AUTO, Share, get_selection_entry
-from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.pruning_sentences import EQUAL_STEPS, format_share
-from decentralized.utils.stored.sentences import describe_trainings
 from decentralized.utils.wording import count_noun
 
 

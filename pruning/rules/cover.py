@@ -22,15 +22,15 @@ from torch import Tensor
 
 from decentralized.data.tasks.multilabel import UNKNOWN
 from decentralized.data.tasks.task import Task
+from decentralized.labels.pruning_doubts import find_memorized, load_choice, suspect_labels
 from decentralized.pruning.rules.quotas import divide_places, group_samples, place_useless_samples
 from decentralized.pruning.rules.request import Request
+from decentralized.scoring.stage1 import Stage1
+from decentralized.storage.folder_reader import RunFolder
 from decentralized.training.core.new_labels import view_labels
-from decentralized.training.labels.pruning_doubts import find_memorized, load_choice, suspect_labels
-from decentralized.training.scoring.stage1 import Stage1
 from decentralized.utils.digest import digest_json, digest_tensors
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.progress import bar, say_once
-from decentralized.utils.stored.folder_reader import RunFolder
 
 BLOCK = 2048  # samples that are compared with each other: a larger class is covered in interleaved parts
 LEVELS = 2**16  # of distances. They and the weights are whole numbers, so that sums are exact in any order.

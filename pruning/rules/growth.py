@@ -25,19 +25,19 @@ import numpy as np
 import torch
 from torch import Tensor
 
+from decentralized.labels.pruning_doubts import find_contradicted
+from decentralized.labels.record_store import load_record, name_judge_suffix
 from decentralized.pruning.rules import cover
 from decentralized.pruning.rules.additions import choose_additions, measure_gains
 from decentralized.pruning.rules.lone_samples import add_second_samples
 from decentralized.pruning.rules.quotas import group_samples
 from decentralized.pruning.rules.request import Request, count_kept_by_worker
-from decentralized.training.labels.pruning_doubts import find_contradicted
-from decentralized.training.labels.record_store import load_record, name_judge_suffix
+from decentralized.scoring.stage1 import Stage1
+from decentralized.storage.folder_reader import RunFolder
+from decentralized.storage.tensor_files import read_tensors, write_tensors
 from decentralized.training.protocols import count_epochs, load_protocol
-from decentralized.training.scoring.stage1 import Stage1
 from decentralized.utils.digest import digest_json, digest_tensors
 from decentralized.utils.process.progress import Progress, bar, say, say_once
-from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.tensor_files import read_tensors, write_tensors
 
 START = 0.5  # the part of the kept samples that the cover chooses
 FEWEST_AT_START = 2  # samples of a worker: BatchNorm needs two

@@ -9,7 +9,7 @@ from collections.abc import Sequence
 
 import numpy as np
 
-from decentralized.utils.stored.pruning_sentences import format_share
+from decentralized.storage.pruning_sentences import format_share
 
 NOTABLE = 0.005  # the difference between two shares from which a line gives the true one
 

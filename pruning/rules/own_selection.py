@@ -16,11 +16,11 @@ from torch import Tensor
 
 from decentralized.pruning.choosing.selections import load_rule
 from decentralized.pruning.rules.request import Request
+from decentralized.storage.folder_reader import RunFolder
+from decentralized.storage.tensor_files import load_tensor
 from decentralized.training.core.prepared_job import Job
 from decentralized.utils.digest import digest_json, digest_tensors
 from decentralized.utils.errors import UsageError
-from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.tensor_files import load_tensor
 from decentralized.utils.user_code import short
 
 

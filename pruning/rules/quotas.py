@@ -9,10 +9,10 @@ import numpy as np
 import torch
 from torch import Tensor
 
+from decentralized.labels.value_outliers import NORMAL
 from decentralized.pruning.rules.request import count_kept_by_worker, select_best
+from decentralized.scoring.stage1 import Stage1
 from decentralized.training.core.new_labels import view_labels
-from decentralized.training.labels.value_outliers import NORMAL
-from decentralized.training.scoring.stage1 import Stage1
 
 RARE = 0.5  # of the mean size of a class
 QUOTA = 0.5  # of its proportional part, which a class keeps at least; a rare one keeps it all

@@ -13,7 +13,7 @@ import torch
 from torch import Tensor
 
 from decentralized.pruning.rules.kept_counts import count_kept
-from decentralized.training.scoring.stage1 import Stage1
+from decentralized.scoring.stage1 import Stage1
 from decentralized.utils.errors import UsageError, name_flag
 
 

@@ -15,8 +15,8 @@ import numpy as np
 import torch
 from torch import Tensor
 
+from decentralized.labels.margins import load_margins
 from decentralized.pruning.rules.request import Request
-from decentralized.training.labels.margins import load_margins
 from decentralized.utils.random import numpy_rng
 
 STRATA = 50  # as in the paper

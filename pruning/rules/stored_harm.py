@@ -12,20 +12,20 @@ from torch import Tensor
 from decentralized.attribution import harm
 from decentralized.attribution.harm import Harm, HarmTest
 from decentralized.attribution.method import has_own_test, weigh_workers
+from decentralized.labels.checked_run import prepare_check
+from decentralized.labels.record_store import read_parts, store_parts
+from decentralized.labels.refit.picked_checks import has_picked_checks
 from decentralized.pruning.rules.influential import measure_sizes
-from decentralized.training.labels.checked_run import prepare_check
-from decentralized.training.labels.record_store import read_parts, store_parts
-from decentralized.training.labels.refit.picked_checks import has_picked_checks
+from decentralized.scoring.method_limits import select_options
+from decentralized.scoring.score_cache import load_fold_influences, locate_folds
+from decentralized.scoring.stage1 import Stage1
+from decentralized.storage.pruning_sentences import UNSCORED
 from decentralized.training.protocols import load_protocol
-from decentralized.training.scoring.method_limits import select_options
-from decentralized.training.scoring.score_cache import load_fold_influences, locate_folds
-from decentralized.training.scoring.stage1 import Stage1
 from decentralized.utils.digest import digest_json, digest_tensors
 from decentralized.utils.errors import UsageError
 from decentralized.utils.influence import join_parameters, load_curvature
 from decentralized.utils.process.progress import say_once
 from decentralized.utils.registry import DIFFICULTIES, Share, get_selection_entry, is_baseline
-from decentralized.utils.stored.pruning_sentences import UNSCORED
 
 # With so many steps and validation samples, kfac finds harm that IF misses (docs/measurements/pruning-results.md).
 FEW_STEPS, ENOUGH_FOR_KFAC = range(30, 60), 140

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 import torch
 from torch import Tensor
 
-from decentralized.training.scoring.stage1 import Stage1
+from decentralized.scoring.stage1 import Stage1
 from decentralized.utils.registry import get_selection_entry, is_baseline
 
 NOTABLE = 0.05  # of the kept samples; copies of a sample cause a few ties under any method

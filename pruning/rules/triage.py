@@ -25,6 +25,10 @@ from torch import Tensor
 from decentralized.attribution import harm
 from decentralized.attribution.harm import Harm
 from decentralized.attribution.method import has_own_test
+from decentralized.labels.label_check import find_margins
+from decentralized.labels.pruning_doubts import load_choice
+from decentralized.labels.record_store import load_record, store_harm
+from decentralized.labels.sample_record import SampleRecord
 from decentralized.pruning.rules.cover import BLOCK, REACH, measure_distances, order_by_gain
 from decentralized.pruning.rules.influential import (
     Demand,
@@ -44,17 +48,13 @@ from decentralized.pruning.rules.stored_harm import (
     load_harm,
     load_sizes,
 )
-from decentralized.training.labels.label_check import find_margins
-from decentralized.training.labels.pruning_doubts import load_choice
-from decentralized.training.labels.record_store import load_record, store_harm
-from decentralized.training.labels.sample_record import SampleRecord
-from decentralized.training.scoring.stage1 import Stage1
+from decentralized.scoring.stage1 import Stage1
+from decentralized.storage.folder_reader import RunFolder
+from decentralized.storage.pruning_sentences import COVER, INFLUENTIAL, UNSCORED
 from decentralized.utils.digest import digest_json, digest_tensors
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.progress import bar
 from decentralized.utils.registry import AUTO, AUTO_SELECTION, Share
-from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.pruning_sentences import COVER, INFLUENTIAL, UNSCORED
 
 # A sample's place lies in [0, 1) in the cover, or in the unit interval that begins here:
 RESERVED = -1

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
+from decentralized.labels.checked_run import prepare_check
 from decentralized.pruning.stage2.stage2_course import FEWEST_STEPS, LENGTH, mix_start
+from decentralized.scoring.stage1 import FinishedRun
+from decentralized.storage.folder_reader import RunFolder
 from decentralized.training.core.start_row import format_start_row
-from decentralized.training.labels.checked_run import prepare_check
 from decentralized.training.protocols import load_protocol
-from decentralized.training.scoring.stage1 import FinishedRun
 from decentralized.utils.process.progress import say_once
-from decentralized.utils.stored.folder_reader import RunFolder
 
 LONG_SECONDS = 300  # of a stage 2, above which a line names the flag
 

@@ -10,13 +10,13 @@ from __future__ import annotations
 import torch
 from torch import Tensor
 
+from decentralized.scoring.stage1 import Stage1
+from decentralized.storage.folder_reader import RunFolder
+from decentralized.storage.tensor_files import load_tensor
 from decentralized.training.core.soft_labels import format_soft_labels
 from decentralized.training.protocols import load_protocol
-from decentralized.training.scoring.stage1 import Stage1
 from decentralized.training.storage import checkpoint
 from decentralized.utils.errors import UsageError
-from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.tensor_files import load_tensor
 from decentralized.workers.evaluation import compute_outputs
 
 

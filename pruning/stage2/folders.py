@@ -25,9 +25,12 @@ from decentralized.pruning.stage2.stage2_record import (
     name_judge,
 )
 from decentralized.pruning.stage2.stage2_settings import read_basis
+from decentralized.scoring.own_methods import digest_method, label_method, strip_code
+from decentralized.scoring.stage1 import FinishedRun, Stage1
+from decentralized.storage.folder_reader import RunFolder
+from decentralized.storage.run_files import read_json, write_json
+from decentralized.storage.upgrade import is_older
 from decentralized.training.core.data_split import resolve_workers
-from decentralized.training.scoring.own_methods import digest_method, label_method, strip_code
-from decentralized.training.scoring.stage1 import FinishedRun, Stage1
 from decentralized.training.storage import stored_run
 from decentralized.training.storage.resolve import find_pruning_folder
 from decentralized.training.storage.run_folder import format_name
@@ -36,9 +39,6 @@ from decentralized.utils.config.pruning_flags import OF_SCORES, PruningConfig
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.progress import say
 from decentralized.utils.registry import AUTO, Share, get_selection_entry
-from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.run_files import read_json, write_json
-from decentralized.utils.stored.upgrade import is_older
 
 OF_CODE = ("code", "rule")  # the digests of the user's method and selection that last chose the samples of a pruning
 

@@ -15,10 +15,10 @@ import numpy as np
 from scipy import stats
 
 from decentralized.data.tasks.multilabel import UNKNOWN
-from decentralized.utils.stored.pruning_sentences import find_unpruned
-from decentralized.utils.stored.run_result import Metric, Result
-from decentralized.utils.stored.schema import Loser
-from decentralized.utils.stored.sentences import shorten_name
+from decentralized.storage.pruning_sentences import find_unpruned
+from decentralized.storage.run_result import Metric, Result
+from decentralized.storage.schema import Loser
+from decentralized.storage.sentences import shorten_name
 
 LEVEL = 0.05
 BY_CLASS = {"test_accuracy_by_class": Metric("recall"), "test_auroc_by_class": Metric("auroc")}  # keys of summaries

@@ -31,10 +31,10 @@ from decentralized.pruning.stage2.stage2_record import (
     list_kept_samples,
 )
 from decentralized.pruning.stage2.stage2_settings import list_settings, read_basis
-from decentralized.training.scoring.stage1 import FinishedRun, Stage1
+from decentralized.scoring.stage1 import FinishedRun, Stage1
+from decentralized.storage.folder_reader import RunFolder
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.registry import Share
-from decentralized.utils.stored.folder_reader import RunFolder
 
 
 @dataclass(frozen=True)

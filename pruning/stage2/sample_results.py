@@ -12,16 +12,16 @@ from typing import Any
 import numpy as np
 import torch
 
+from decentralized.labels.checked_run import prepare_check
 from decentralized.pruning.stage2.fallback import ValidationSums, sum_validation
 from decentralized.pruning.stage2.stage2_run import Trained
 from decentralized.pruning.stage2.stage2_settings import configure_stage2
-from decentralized.training.labels.checked_run import prepare_check
-from decentralized.training.scoring.stage1 import FinishedRun, read_final_state
+from decentralized.scoring.stage1 import FinishedRun, read_final_state
+from decentralized.storage.folder_reader import RunFolder
+from decentralized.storage.run_files import read_json
 from decentralized.training.setup.build import build
 from decentralized.utils.errors import UsageError
 from decentralized.utils.statistics import paired_interval
-from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.run_files import read_json
 from decentralized.workers.evaluation import compute_outputs, losses_of_each
 
 

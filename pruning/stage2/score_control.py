@@ -5,7 +5,7 @@ from __future__ import annotations
 import dataclasses
 from typing import Any
 
-from decentralized.training.scoring.stage1 import FinishedRun, choose_objective
+from decentralized.scoring.stage1 import FinishedRun, choose_objective
 from decentralized.utils.args import Config
 from decentralized.utils.config.pruning_flags import AuditFlags, PruningConfig, StageFlags
 from decentralized.utils.registry import INFLUENCE, OF_OBJECT, RANDOM_SCORES, Share, is_of_user, is_own_selection

@@ -11,18 +11,18 @@ from typing import Any, NamedTuple
 
 from torch import Tensor
 
+from decentralized.labels.record_store import load_record
 from decentralized.pruning.choosing.selections import label_selection
 from decentralized.pruning.stage2.continuation import describe_start
 from decentralized.pruning.stage2.distillation import list_soft_labels
+from decentralized.scoring.own_methods import describe_formula
+from decentralized.scoring.stage1 import FinishedRun, Stage1
+from decentralized.storage.pruning_sentences import CLEANINGS, UNSCORED
+from decentralized.storage.score_files import describe_weights
 from decentralized.training.core.new_labels import format_new_labels
-from decentralized.training.labels.record_store import load_record
-from decentralized.training.scoring.own_methods import describe_formula
-from decentralized.training.scoring.stage1 import FinishedRun, Stage1
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.digest import digest_json, digest_tensors
 from decentralized.utils.registry import AUTO, Share, get_selection_entry, import_place, is_baseline
-from decentralized.utils.stored.pruning_sentences import CLEANINGS, UNSCORED
-from decentralized.utils.stored.score_files import describe_weights
 
 WITHOUT_SHARE = ("noprune", *CLEANINGS)  # stages 2 whose names have none
 

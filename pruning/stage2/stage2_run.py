@@ -11,17 +11,17 @@ from typing import Any, TypeVar
 from decentralized.data.corrections.sample_lists import stamp_data
 from decentralized.pruning.stage2 import continuation, folders
 from decentralized.pruning.stage2.placed_plan import TrainingPlan
+from decentralized.scoring.stage1 import FinishedRun, Stage1
+from decentralized.storage.folder_reader import RunFolder
+from decentralized.storage.run_files import read_result, read_sources, write_atomically
+from decentralized.storage.upgrade import is_older
 from decentralized.training.core.data_split import load_data
 from decentralized.training.runner import prepare_run
-from decentralized.training.scoring.stage1 import FinishedRun, Stage1
 from decentralized.training.storage.stored_run import read_run_record
 from decentralized.training.trainer import train
 from decentralized.utils.args import Config
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.process.progress import say_once
-from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.run_files import read_result, read_sources, write_atomically
-from decentralized.utils.stored.upgrade import is_older
 
 C = TypeVar("C", bound=Config)
 Trained = tuple[dict[str, Any], Path]  # the summary and the folder of a training

@@ -8,8 +8,8 @@ from pathlib import Path
 from typing import Any
 
 from decentralized.pruning.stage2.stage2_course import Basis, Course, plan_course
-from decentralized.training.scoring.own_methods import list_own_options
-from decentralized.training.scoring.stage1 import FinishedRun
+from decentralized.scoring.own_methods import list_own_options
+from decentralized.scoring.stage1 import FinishedRun
 from decentralized.utils.config.conditions import list_takers, select_taken
 from decentralized.utils.config.pruning_flags import PruningConfig
 

@@ -15,6 +15,9 @@ from typing import Any
 import numpy as np
 
 from decentralized.data.tasks.task import Task
+from decentralized.labels.checked_run import prepare_check
+from decentralized.labels.record_store import load_record
+from decentralized.labels.refit.picked_checks import has_picked_checks
 from decentralized.pruning.rules.stored_harm import explain_missing_harm
 from decentralized.pruning.rules.triage import list_rules
 from decentralized.pruning.stage2.fallback import should_fall_back
@@ -35,20 +38,17 @@ from decentralized.pruning.stage2.stage2_record import (
 )
 from decentralized.pruning.stage2.stage2_run import Trained
 from decentralized.pruning.stage2.stage2_settings import resolve_course
-from decentralized.training.labels.checked_run import prepare_check
-from decentralized.training.labels.record_store import load_record
-from decentralized.training.labels.refit.picked_checks import has_picked_checks
+from decentralized.scoring.own_methods import describe_formula
+from decentralized.scoring.reliability import doubt_pruning_scores
+from decentralized.scoring.stage1 import FinishedRun, Stage1
+from decentralized.storage.folder_reader import RunFolder
+from decentralized.storage.pruning_sentences import UNSCORED, describe_verdict, has_joint_causes, is_unchanged
+from decentralized.storage.run_files import read_partition, read_predictions, read_result, write_json
+from decentralized.storage.run_result import BESIDE, Interval, Metric, Result
 from decentralized.training.measuring.final_result import measure_lead
 from decentralized.training.measuring.guessing import is_guessing
-from decentralized.training.scoring.own_methods import describe_formula
-from decentralized.training.scoring.reliability import doubt_pruning_scores
-from decentralized.training.scoring.stage1 import FinishedRun, Stage1
 from decentralized.utils.errors import UsageError
 from decentralized.utils.registry import AUTO, RANDOM_SCORES, Share
-from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.pruning_sentences import UNSCORED, describe_verdict, has_joint_causes, is_unchanged
-from decentralized.utils.stored.run_files import read_partition, read_predictions, read_result, write_json
-from decentralized.utils.stored.run_result import BESIDE, Interval, Metric, Result
 from decentralized.utils.user_code import is_own, short
 
 Predictions = tuple[np.ndarray, np.ndarray, np.ndarray]

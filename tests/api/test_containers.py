@@ -17,8 +17,8 @@ from decentralized.api.inputs.held_data import HeldData
 from decentralized.communication.topology import Topology
 from decentralized.data.core.arrays import ReadOptions
 from decentralized.data.readers.text_dataset import text
+from decentralized.storage.run_files import read_json
 from decentralized.utils.errors import UsageError
-from decentralized.utils.stored.run_files import read_json
 from tests.api.small_data import OWNERS, QUICK, make_blobs, make_images, make_reviews, make_rows
 
 X, y = make_blobs()

@@ -18,12 +18,12 @@ from decentralized.api.own_ideas import name_method
 from decentralized.attribution.method import Method, score_samples
 from decentralized.communication.linear_round import Line
 from decentralized.networks import load_model
+from decentralized.scoring.own_methods import digest_method
+from decentralized.scoring.recorded_run import RecordedRun
+from decentralized.scoring.retrain import retrain
 from decentralized.training import grid
 from decentralized.training.protocols import Protocol
 from decentralized.training.protocols.gossip import Gossip
-from decentralized.training.scoring.own_methods import digest_method
-from decentralized.training.scoring.recorded_run import RecordedRun
-from decentralized.training.scoring.retrain import retrain
 from decentralized.training.setup.build import build
 from decentralized.utils import registry, user_code
 from decentralized.utils.args import Config

@@ -16,8 +16,8 @@ from decentralized.data.tasks.own_loss import replace_loss
 from decentralized.data.tasks.regression import Regression
 from decentralized.main import main
 from decentralized.main_pruned import main as main_pruned
+from decentralized.scoring.retrain import retrain
 from decentralized.training.predict import open_model
-from decentralized.training.scoring.retrain import retrain
 from decentralized.training.setup.build import build
 from decentralized.utils import user_code
 from decentralized.utils.args import Config

@@ -70,7 +70,7 @@ def test_scores_are_of_the_rows_that_were_given(run):
     scores = run.scores("if")
     trained = np.concatenate([worker.samples for worker in run.workers])
     assert set(scores.index[scores.notna()]) == set(trained)
-    from decentralized.utils.stored.score_files import read_scores
+    from decentralized.storage.score_files import read_scores
 
     kept = read_scores(run.folder / "influence" / "if.zarr")
     sources = (run.stage / "sources.txt").read_text().splitlines()
@@ -262,7 +262,7 @@ def test_images_of_any_range_are_the_same_images():
 @pytest.mark.slow
 def test_test_samples_are_those_that_no_worker_sees(run):
     """In the order of their numbers, by which they are explained."""
-    from decentralized.utils.stored.run_files import read_predictions
+    from decentralized.storage.run_files import read_predictions
 
     assert not run.scores("random")[run.test_samples].notna().any()
     truth, predicted = read_predictions(run.stage)

@@ -11,14 +11,14 @@ import decentralized as dl
 from decentralized import main_pruned
 from decentralized.attribution.dice import score_centred_pairs
 from decentralized.attribution.method import Options, score_samples
+from decentralized.scoring.formulas import is_centred
+from decentralized.scoring.recorded_run import RecordedRun
+from decentralized.scoring.stage1 import open_stage1
+from decentralized.scoring.training_draw import draw_training_samples
+from decentralized.storage.score_files import name_with_formula
 from decentralized.training.core.final_pass import attach_network
-from decentralized.training.scoring.formulas import is_centred
-from decentralized.training.scoring.recorded_run import RecordedRun
-from decentralized.training.scoring.stage1 import open_stage1
-from decentralized.training.scoring.training_draw import draw_training_samples
 from decentralized.utils.config.parser import make_config
 from decentralized.utils.config.pruning_flags import PruningConfig
-from decentralized.utils.stored.score_files import name_with_formula
 from decentralized.visualization.reading.compared_stages import choose_compared_stages
 from tests.command import arguments, load, prune, refused, train
 from tests.runs import digits_job, recorded

@@ -10,9 +10,9 @@ from scipy import sparse
 
 from decentralized import main_pruned
 from decentralized.attribution.cascade import score_edges
+from decentralized.scoring.retrain import compute_objective
+from decentralized.storage.score_files import EDGES, read_scores
 from decentralized.training.protocols import load_protocol
-from decentralized.training.scoring.retrain import compute_objective
-from decentralized.utils.stored.score_files import EDGES, read_scores
 from decentralized.visualization.plot_command import plot_folder
 from decentralized.visualization.reading.sample_scores import find_scores
 from tests.command import refused

@@ -13,7 +13,7 @@ from torch.func import functional_call, hessian
 from decentralized.attribution.adjoint import Adjoint, backpropagate_step
 from decentralized.attribution.dice import compute_direction, replay_states, score_worker_pairs
 from decentralized.attribution.method import Options, compute_objective, score_samples
-from decentralized.training.scoring.recorded_run import RecordedRun
+from decentralized.scoring.recorded_run import RecordedRun
 from tests.runs import digits_job, final_objective, recorded, torch_gradient
 
 EXACT = [

@@ -25,8 +25,8 @@ from decentralized.attribution.if_variants import DAMPING, compute_gradient_rati
 from decentralized.attribution.trajectory import LastLayer
 from decentralized.benchmarks.scores.influence_if_part import FrozenNetwork, features_of, fit_head
 from decentralized.networks import head, load_model
-from decentralized.training.scoring.score_cache import list_score_settings
-from decentralized.training.scoring.stage1 import Stage1, open_stage1
+from decentralized.scoring.score_cache import list_score_settings
+from decentralized.scoring.stage1 import Stage1, open_stage1
 from decentralized.utils.config.parser import parse
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.errors import UsageError

@@ -10,7 +10,7 @@ from decentralized.attribution.method import score_samples
 from decentralized.benchmarks.scores.mislabel import flip_everywhere, read_flipped
 from decentralized.data.readers.published import digits
 from decentralized.data.tasks.classification import Classification
-from decentralized.training.scoring.stage1 import open_stage1
+from decentralized.scoring.stage1 import open_stage1
 from decentralized.utils.config.parser import parse
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.errors import UsageError

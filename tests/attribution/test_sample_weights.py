@@ -10,11 +10,11 @@ import decentralized as dl
 from decentralized import main_pruned
 from decentralized.attribution.dice import score_worker_pairs
 from decentralized.attribution.method import Options, score_samples
-from decentralized.training.scoring.query_scores import score_predictions, select_test_samples
-from decentralized.training.scoring.retrain import mask_samples, retrain
-from decentralized.training.scoring.stage1 import open_stage1
+from decentralized.scoring.query_scores import score_predictions, select_test_samples
+from decentralized.scoring.retrain import mask_samples, retrain
+from decentralized.scoring.stage1 import open_stage1
+from decentralized.storage.score_files import read_scores
 from decentralized.utils.config.pruning_flags import PruningConfig
-from decentralized.utils.stored.score_files import read_scores
 from decentralized.visualization import samples
 from decentralized.visualization.report import write_report
 from tests import ROOT

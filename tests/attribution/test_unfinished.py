@@ -4,11 +4,11 @@ import pytest
 import torch
 
 from decentralized.attribution.method import score_samples
-from decentralized.training.scoring import score_cache, stage1
-from decentralized.training.scoring.stage1 import open_stage1
+from decentralized.scoring import score_cache, stage1
+from decentralized.scoring.stage1 import open_stage1
+from decentralized.storage import tensor_files as unfinished
+from decentralized.storage.tensor_files import Unfinished
 from decentralized.utils.config.pruning_flags import PruningConfig
-from decentralized.utils.stored import tensor_files as unfinished
-from decentralized.utils.stored.tensor_files import Unfinished
 from tests.runs import digits_job, recorded
 
 SMALL = dict(max_train=200, batch_size=16, epochs=3)

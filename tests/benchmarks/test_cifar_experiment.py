@@ -11,10 +11,10 @@ from PIL import Image
 from decentralized import main_pruned
 from decentralized.benchmarks import cifar_arrays, pack_cifar
 from decentralized.benchmarks.pruning import cifar_experiment
+from decentralized.storage.pruning_sentences import EQUAL_STEPS
 from decentralized.utils.config.augmentation import resolve_augmentation
 from decentralized.utils.config.parser import parse
 from decentralized.utils.config.pruning_flags import PruningConfig
-from decentralized.utils.stored.pruning_sentences import EQUAL_STEPS
 from tests import ROOT
 from tests.command import refused
 from tests.networks.test_published_networks import publish

@@ -12,7 +12,7 @@ from hypothesis import given, strategies as st
 
 from decentralized.benchmarks.scores import removals, trust
 from decentralized.benchmarks.scores.trust_plot import GOOD, plot_trust, threshold, together
-from decentralized.training.scoring import retrain
+from decentralized.scoring import retrain
 from tests import ROOT
 from tests.forked_python import run_python
 
@@ -91,13 +91,13 @@ def test_what_a_stopped_one_has_retrained_is_kept(tmp_path, monkeypatch):
         retrained.append(len(masks_Mn))
         return real(job, rounds, masks_Mn, *rest)
 
-    monkeypatch.setattr("decentralized.training.scoring.audit.compare_mask_with_removal", lambda *_: None)
-    monkeypatch.setattr("decentralized.training.scoring.audit.train_replicas", stops_in_the_second_audit)
+    monkeypatch.setattr("decentralized.scoring.audit.compare_mask_with_removal", lambda *_: None)
+    monkeypatch.setattr("decentralized.scoring.audit.train_replicas", stops_in_the_second_audit)
     assert trust.main(words) == 130
     [kept] = (tmp_path / "trust.jsonl.runs").glob("*/seconds.json")
     seconds = json.loads(kept.read_text())
     monkeypatch.setattr(
-        "decentralized.training.scoring.audit.train_replicas", lambda *a: retrained.append(len(a[2])) or real(*a)
+        "decentralized.scoring.audit.train_replicas", lambda *a: retrained.append(len(a[2])) or real(*a)
     )
     assert trust.main(words) == 0
     assert sum(retrained) == 2 * 5  # the whole run and four groups, of 1 and of 5 %

@@ -16,10 +16,10 @@ from decentralized.data.core.arrays import Arrays
 from decentralized.data.dataset_loader import load_dataset
 from decentralized.data.fingerprint import data_differences
 from decentralized.data.tasks.classification import Classification
+from decentralized.storage import tensor_files
 from decentralized.utils.digest import digest_json, digest_tensors
 from decentralized.utils.errors import UsageError
 from decentralized.utils.registry import DATASETS
-from decentralized.utils.stored import tensor_files
 from tests.data.picture_files import picture_folder
 
 

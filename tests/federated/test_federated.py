@@ -29,12 +29,12 @@ from decentralized.federated.exchange import (
 )
 from decentralized.federated.processes import HOST, ROOT, Loopback, descendants, free_port, running
 from decentralized.federated.superlink import fenced
+from decentralized.storage.formats import FORMAT
+from decentralized.storage.run_files import read_metrics, read_summary, write_json
 from decentralized.training.protocols.server import FedAvg
 from decentralized.training.runner import train_run
 from decentralized.training.setup.build import build
 from decentralized.utils.errors import UsageError
-from decentralized.utils.stored.formats import FORMAT
-from decentralized.utils.stored.run_files import read_metrics, read_summary, write_json
 
 FLAGS = "--model mlp --epochs 2 --quiet --no-plots"
 ENVIRONMENT = ROOT / ".venv-federated"

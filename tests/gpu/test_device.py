@@ -17,13 +17,13 @@ from torch import Tensor
 
 from decentralized.attribution.dice import score_worker_pairs
 from decentralized.attribution.method import Options, score_samples
+from decentralized.scoring.retrain import retrain
+from decentralized.storage.run_files import read_json
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.core.soft_labels import format_soft_labels
 from decentralized.training.protocols import load_protocol
-from decentralized.training.scoring.retrain import retrain
 from decentralized.training.trainer import train
 from decentralized.utils.errors import UsageError
-from decentralized.utils.stored.run_files import read_json
 from decentralized.workers.derivatives import Derivatives
 from decentralized.workers.engines.engine import Engine
 from decentralized.workers.engines.step_batch import Batch

@@ -10,12 +10,12 @@ import torch
 from torch import nn
 
 from decentralized.data.cache_space import list_features
+from decentralized.storage.run_files import read_predictions
 from decentralized.training.prediction.trained_model import open_model
 from decentralized.training.setup.build import build
 from decentralized.training.trainer import train
 from decentralized.utils.args import Config
 from decentralized.utils.registry import NETWORKS
-from decentralized.utils.stored.run_files import read_predictions
 from tests.gpu.stand_in import DeviceTensor, stand_in
 from tests.own_process import in_own_process
 

@@ -9,7 +9,7 @@ from torch import nn
 import decentralized as dl
 from decentralized.attribution import kfac
 from decentralized.attribution.method import Options
-from decentralized.training.scoring import kfac_scores
+from decentralized.scoring import kfac_scores
 from decentralized.utils.process.progress import ignored
 from tests.gpu.stand_in import stand_in
 from tests.own_process import in_own_process

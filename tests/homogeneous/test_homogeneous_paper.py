@@ -20,8 +20,8 @@ from decentralized.homogeneous.policies import POLICIES, run
 from decentralized.homogeneous.schedule import Schedule, exchanged, improved, judged, unrolled, walk_as_run, worth
 from decentralized.homogeneous.world import World
 from decentralized.networks import load_model
+from decentralized.scoring.recorded_run import RecordedRun
 from decentralized.training.protocols import load_protocol
-from decentralized.training.scoring.recorded_run import RecordedRun
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.progress import ignored
 from decentralized.workers.rounds import begin_round

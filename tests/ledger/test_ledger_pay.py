@@ -18,9 +18,9 @@ if not all(map(find_spec, ("securesystemslib", "multiformats", "web3", "vyper", 
 from decentralized.ledger.__main__ import main as ledger_main  # noqa: E402
 from decentralized.ledger.payment.audited_values import NotAudited, audited  # noqa: E402
 from decentralized.ledger.payment.transactions import Transaction  # noqa: E402
+from decentralized.storage.run_files import write_json  # noqa: E402
+from decentralized.storage.score_files import read_scores, write_scores  # noqa: E402
 from decentralized.utils.errors import UsageError  # noqa: E402
-from decentralized.utils.stored.run_files import write_json  # noqa: E402
-from decentralized.utils.stored.score_files import read_scores, write_scores  # noqa: E402
 from tests.command import prune, refused  # noqa: E402
 from tests.ledger.mock_node import KEY, REFUSALS, serve_node  # noqa: E402
 

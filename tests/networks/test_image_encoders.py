@@ -9,7 +9,7 @@ from PIL import Image
 
 import decentralized as dl
 from decentralized.networks import features, load_model
-from decentralized.training.core.judge_features import digest_network, open_network
+from decentralized.scoring.judge_features import digest_network, open_network
 from decentralized.utils.errors import UsageError
 from tests.networks.test_published_networks import COLOURS, SIZES, TEXT, check_rebuilt, publish
 

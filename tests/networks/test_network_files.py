@@ -15,14 +15,14 @@ from decentralized.data.core.arrays import Arrays
 from decentralized.data.tasks.classification import Classification
 from decentralized.networks import PRETRAINED, load_model, save_model
 from decentralized.networks.fine_tuning import keep_published_stem
+from decentralized.storage.formats import FORMAT
+from decentralized.storage.run_files import read_predictions
 from decentralized.training.prediction.trained_model import open_model
 from decentralized.training.setup.build import build
 from decentralized.training.trainer import train
 from decentralized.utils.args import Config
 from decentralized.utils.errors import UsageError
 from decentralized.utils.registry import DATASETS
-from decentralized.utils.stored.formats import FORMAT
-from decentralized.utils.stored.run_files import read_predictions
 from decentralized.utils.torchvision_shim import torchvision
 from tests import import_beside_torchvision
 from tests.networks.test_networks import states_equal

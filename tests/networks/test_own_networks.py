@@ -14,10 +14,10 @@ from torch import nn
 from decentralized import main
 from decentralized.networks import load_model
 from decentralized.networks.architectures.torchvision_models import vgg11
+from decentralized.scoring.stage1 import open_stage1
 from decentralized.training import predict
 from decentralized.training.measuring.observers import Observer
 from decentralized.training.prediction.trained_model import open_model
-from decentralized.training.scoring.stage1 import open_stage1
 from decentralized.training.setup.build import build
 from decentralized.training.trainer import train
 from decentralized.utils import user_code as own_code

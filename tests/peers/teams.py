@@ -16,11 +16,11 @@ from decentralized.peers.links.owner_keys import make_key, read_key
 from decentralized.peers.owner_run import Choices, join_team
 from decentralized.peers.simulation import simulate_team
 from decentralized.peers.team_file import make_team, read_team
+from decentralized.storage.folder_reader import RunFolder
+from decentralized.storage.score_files import read_scores
 from decentralized.utils.args import Config
 from decentralized.utils.config.parser import read_flags
 from decentralized.utils.process.command import restore_settings
-from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.score_files import read_scores
 from tests.peers.memory_links import Aborted, make_memory_links
 
 NAMES = ("bonn", "graz", "lyon", "oslo", "riga")

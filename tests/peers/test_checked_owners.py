@@ -3,7 +3,7 @@
 import pandas as pd
 import pytest
 
-from decentralized.training.labels.refit import checked_correction
+from decentralized.labels.refit import checked_correction
 from tests.command import load
 from tests.data.checked.cheap_tables import check_rows, find_rows, make_animals, read_csv
 from tests.peers.teams import SmallTeam

@@ -13,10 +13,10 @@ from decentralized.peers.exchange.journal import Journal
 from decentralized.peers.exchange.post import AGREE, FINISH, SCORE, TRAIN
 from decentralized.peers.learning.team_result import find_stretches
 from decentralized.peers.page import describe_result, describe_scores
+from decentralized.scoring.recorded_run import RecordedRun
+from decentralized.storage.folder_reader import RunFolder
 from decentralized.training.protocols.gossip import Gossip
-from decentralized.training.scoring.recorded_run import RecordedRun
 from decentralized.utils.registry import PROTOCOLS
-from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.visualization.report import write_report
 from tests.peers.teams import Killed, SmallTeam, make_patients
 

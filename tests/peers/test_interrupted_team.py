@@ -11,8 +11,8 @@ import safetensors.torch
 import torch
 
 from decentralized.peers.team_file import read_team
-from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.score_files import read_scores
+from decentralized.storage.folder_reader import RunFolder
+from decentralized.storage.score_files import read_scores
 from tests.command import load, metrics
 from tests.peers.stored_teams import copy_team
 from tests.released.interrupted_team import (

@@ -8,7 +8,7 @@ import pytest
 from decentralized.peers.__main__ import main
 from decentralized.peers.page import describe_result
 from decentralized.peers.team_file import read_team
-from decentralized.utils.stored.folder_reader import RunFolder
+from decentralized.storage.folder_reader import RunFolder
 from tests.command import load
 from tests.peers.memory_links import make_memory_links
 from tests.peers.stored_teams import copy_team

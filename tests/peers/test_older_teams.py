@@ -13,8 +13,8 @@ from decentralized.peers.owner_state import read_folder_owner
 from decentralized.peers.page import describe_result
 from decentralized.peers.pruning.pruning_request import Pruning
 from decentralized.peers.team_file import configure_owner, read_team
-from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.formats import FORMAT
+from decentralized.storage.folder_reader import RunFolder
+from decentralized.storage.formats import FORMAT
 from decentralized.visualization.report import write_report
 from tests.command import load, read_files, refused
 from tests.peers.stored_teams import RELEASED, copy_team

@@ -5,8 +5,8 @@ import pytest
 
 import decentralized as dl
 from decentralized.peers.page import describe_result
+from decentralized.storage.run_files import read_metrics, read_summary
 from decentralized.training.storage import checkpoint
-from decentralized.utils.stored.run_files import read_metrics, read_summary
 from tests.peers.teams import SmallTeam, make_patients
 
 pytestmark = pytest.mark.filterwarnings("ignore:the model always gives the same prediction")  # after so few rounds

@@ -14,8 +14,8 @@ from decentralized.peers.links.messages import Place
 from decentralized.peers.links.routes import Routes
 from decentralized.peers.links.seals import Label
 from decentralized.peers.owner_folder import open_owner_folder
+from decentralized.storage.run_files import write_json
 from decentralized.utils.errors import UsageError
-from decentralized.utils.stored.run_files import write_json
 from tests.command import refused
 from tests.peers.teams import SmallTeam, make_patients
 

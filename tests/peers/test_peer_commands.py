@@ -15,9 +15,9 @@ from decentralized.benchmarks.namespaces import can_make_namespaces, make_namesp
 from decentralized.peers import demo
 from decentralized.peers.__main__ import main
 from decentralized.peers.page import describe_result
+from decentralized.storage.folder_reader import RunFolder
+from decentralized.storage.score_files import read_scores
 from decentralized.training import predict
-from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.score_files import read_scores
 from decentralized.visualization import plot_command, runs, samples
 from decentralized.visualization.report import write_report
 from tests.command import refused

@@ -7,8 +7,8 @@ import torch
 from decentralized.attribution.method import score_samples
 from decentralized.peers.learning.own_rounds import count_rounds
 from decentralized.peers.simulation import write_simulation
+from decentralized.scoring.recorded_run import RecordedRun
 from decentralized.training.protocols.ridge import Ridge
-from decentralized.training.scoring.recorded_run import RecordedRun
 from tests.peers.teams import SmallTeam, make_patients, write_images
 
 pytestmark = [

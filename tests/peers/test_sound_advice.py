@@ -13,12 +13,12 @@ from decentralized.peers.owner_run import Choices, read_owner
 from decentralized.peers.page import describe_result
 from decentralized.peers.private.codebook import read_codebook
 from decentralized.peers.private.codebook_draft import draft_codebook
+from decentralized.storage.run_files import read_summary, write_json
+from decentralized.storage.run_result import Metric
 from decentralized.training.exporting.model_notes import describe_outputs
 from decentralized.training.personal.personal_files import personalize_model
 from decentralized.training.prediction.trained_model import open_model
 from decentralized.training.storage.checkpoint import count_bytes, snapshot
-from decentralized.utils.stored.run_files import read_summary, write_json
-from decentralized.utils.stored.run_result import Metric
 from decentralized.visualization.reading.own_table import MODELS, advise_owner, measure_row
 from decentralized.visualization.report import write_report
 from tests import ROOT

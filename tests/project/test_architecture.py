@@ -13,22 +13,22 @@ from pathlib import Path
 
 import pytest
 
+from decentralized.storage.folder_reader import RunFolder
 from decentralized.utils.registry import OWN_SELECTION, list_selections
-from decentralized.utils.stored.folder_reader import RunFolder
 from tests import ROOT
 
 # From the bottom up. A folder imports only itself and folders that come before it.
 FOLDERS = """
-    utils utils/process utils/stored utils/config
+    utils utils/process storage utils/config
     data/tasks data/core data/tables data/annotations data/exports data/labelling data/columns data/readers
     data/readers/time_series data/corrections data/checked data/preparation data
     communication attribution networks/architectures networks workers/engines workers workers/parallel
     training/core training/prediction training/personal training/exporting
     training/protocols training/setup training/storage
-    training/measuring training/remote training training/scoring
+    training/measuring training/remote training scoring
     visualization/drawing visualization/reading visualization/plots visualization/report visualization
-    training/labels training/labels/refit training/labels/returned
-    pruning/rules pruning/stage2 pruning/choosing pruning/outputs pruning pruning/jobs pruning/experiment
+    labels labels/refit labels/returned
+    pruning/rules pruning/stage2 pruning/choosing pruning/outputs pruning pruning/jobs experiments
     valuation homogeneous/report homogeneous ledger/signing ledger/checking ledger/payment ledger
     federated federated/app
     peers/links peers/exchange peers/agreement peers/learning peers/private peers/pruning peers
@@ -39,16 +39,16 @@ FOLDERS = """
 """.split()
 PACKAGES = {folder.split("/")[0] for folder in FOLDERS}
 SEES_ONLY = {  # packages that see less than all that is below them
-    "communication": ("utils/", "data/tables/"),
-    "attribution": ("utils/", "communication/"),
-    "networks": ("utils/",),
-    "visualization": ("utils/",),
+    "communication": ("utils/", "storage/", "data/tables/"),
+    "attribution": ("utils/", "storage/", "communication/"),
+    "networks": ("utils/", "storage/"),
+    "visualization": ("utils/", "storage/"),
 }
 APPLICATIONS = ("valuation", "homogeneous", "ledger", "federated", "peers")  # they do not import each other
 LAYER_OF_FILE = {  # files that lie where readers look for them, and count as part of another folder
     "main.py": "decentralized", "main_pruned.py": "decentralized", "utils/args.py": "utils/config",
     "utils/influence.py": "attribution", "visualization/plot_utils.py": "visualization/plots",
-    "pruning/choosing/selections.py": "training/scoring",  # Stage1.selection asks it
+    "pruning/choosing/selections.py": "scoring",  # Stage1.selection asks it
     "pruning/choosing/kept_samples.py": "pruning/stage2",
     "peers/upgrade.py": "peers/links", "peers/owner_state.py": "peers/exchange",  # the steps of a team ask them
     "decentralized/module_finder.py": "utils",  # python -m needs it before any package
@@ -134,7 +134,7 @@ def imports(path: Path, at_start: bool = False, types: bool = False) -> set[str]
 def may_import(user: Path, used: Path) -> bool:
     """Return whether one file may import another, by their paths in the repository."""
     user, used = (Path(LAYER_OF_FILE.get(path.as_posix(), path.parent), path.name) for path in (user, used))
-    if {user.parent.as_posix(), used.parent.as_posix()} == {"training/labels", "training/labels/refit"}:  # one layer
+    if {user.parent.as_posix(), used.parent.as_posix()} == {"labels", "labels/refit"}:  # one layer
         return True
     package, other = user.parts[0], used.parts[0]
     if package != other and package in APPLICATIONS and other in APPLICATIONS:
@@ -163,7 +163,7 @@ def test_folders_say_what_belongs_there():
     assert all(ast.get_docstring(tree_of(ROOT / folder / "__init__.py")) for folder in set(FOLDERS) - {"federated/app"})
 
 
-@pytest.mark.parametrize("folder", ["training/labels", *(name for name in FOLDERS if name.startswith("pruning"))])
+@pytest.mark.parametrize("folder", ["labels", *(name for name in FOLDERS if name.startswith("pruning"))])
 def test_the_map_of_a_folder_names_its_files(folder):
     named = re.findall(r"(?<![\w/])\w+\.py", ast.get_docstring(tree_of(ROOT / folder / "__init__.py")))
     if folder == "pruning/rules":  # the registry is the map of the selections
@@ -230,7 +230,7 @@ def test_no_cycles():
 def test_the_scripts_import_only_drawing_and_grids_late(module):
     path = ROOT / MODULES[module]
     late = imports(path) - imports(path, at_start=True)
-    allowed = ("visualization.", "pruning.experiment.", "training.grid_plan")
+    allowed = ("visualization.", "experiments.", "training.grid_plan")
     assert not [name for name in late if not name.startswith(allowed)]
 
 
@@ -339,7 +339,7 @@ def test_one_file_knows_the_names_of_a_runs_files():
     """But for the table of figures, whose entries name the files that they need."""
     names = {entry.name.name for entry in vars(RunFolder).values() if isinstance(getattr(entry, "name", None), Path)}
     names = {name for name in names if "." in name}
-    allowed = ("utils/stored/folder_reader.py", "utils/hub.py", "visualization/plots/figures.py", "benchmarks/")
+    allowed = ("storage/folder_reader.py", "utils/hub.py", "visualization/plots/figures.py", "benchmarks/")
     wrong = [
         f"{path.relative_to(ROOT)}:{node.lineno}"
         for path in FILES if not path.relative_to(ROOT).as_posix().startswith(allowed)
@@ -351,7 +351,7 @@ def test_one_file_knows_the_names_of_a_runs_files():
 
 def test_one_file_writes_tensors():
     writers = [path for path in FILES if re.search(r"save_file|safetensors.torch import save", path.read_text())]
-    assert writers == [ROOT / "utils" / "stored" / "tensor_files.py"]
+    assert writers == [ROOT / "storage" / "tensor_files.py"]
 
 
 def test_the_fixed_file_names_are_there():

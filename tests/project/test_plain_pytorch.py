@@ -9,11 +9,11 @@ import torch
 from safetensors.torch import load_file
 
 from decentralized import main_pruned
-from decentralized.training.scoring.stage1 import open_stage1
+from decentralized.scoring.stage1 import open_stage1
+from decentralized.storage.run_files import read_partition
 from decentralized.utils.config.parser import parse
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.random import derive_seed
-from decentralized.utils.stored.run_files import read_partition
 from tests import ROOT
 
 plain = SimpleNamespace(**runpy.run_path(str(ROOT / "examples" / "plain_pytorch.py")))

@@ -12,8 +12,8 @@ import torch
 
 from decentralized import main, main_pruned
 from decentralized.data import index as data_index, resize as data_resize
+from decentralized.experiments.pruning_grid import WITHIN_CELL
 from decentralized.peers.__main__ import make_parser as make_peers_parser
-from decentralized.pruning.experiment.pruning_grid import WITHIN_CELL
 from decentralized.pruning.jobs.scoring_only import configure_command
 from decentralized.training.grid import cells_of, has_several_values, list_cells, take_flags
 from decentralized.utils.args import Config

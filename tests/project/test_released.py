@@ -17,12 +17,12 @@ import decentralized as dl
 from decentralized import check_labels, main, main_pruned
 from decentralized.data.tasks.task import task_of
 from decentralized.networks import load_model
+from decentralized.storage.formats import FORMAT
+from decentralized.storage.run_files import write_json
+from decentralized.storage.score_files import read_scores
 from decentralized.training.setup.build import make_network
 from decentralized.utils.args import Config
 from decentralized.utils.errors import UsageError
-from decentralized.utils.stored.formats import FORMAT
-from decentralized.utils.stored.run_files import write_json
-from decentralized.utils.stored.score_files import read_scores
 from decentralized.visualization import plot_command, report, runs
 from tests import ROOT
 from tests.command import load, refused

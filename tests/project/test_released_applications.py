@@ -13,13 +13,13 @@ from decentralized.homogeneous import experiment
 from decentralized.homogeneous.__main__ import main as homogeneous
 from decentralized.homogeneous.agent import load_agent
 from decentralized.homogeneous.args import PaperConfig
+from decentralized.storage.formats import FORMAT
+from decentralized.storage.run_files import write_json
 from decentralized.training.job import main as run_jobs
 from decentralized.training.remote.job_files import KINDS, Recipe, recipes_in, result_path
 from decentralized.training.setup.build import build
 from decentralized.utils.args import Config
 from decentralized.utils.digest import digest_json
-from decentralized.utils.stored.formats import FORMAT
-from decentralized.utils.stored.run_files import write_json
 from decentralized.valuation import truth
 from decentralized.valuation.__main__ import main as valuation
 from decentralized.visualization.report import write_report

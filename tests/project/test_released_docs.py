@@ -53,7 +53,7 @@ NAMES = {  # each with the members that the docs show
     """,
     "Experiment": "plot table",
     # A scoring method gets one, and does not import it.
-    "training.scoring.recorded_run.RecordedRun": """
+    "scoring.recorded_run.RecordedRun": """
         final forwards sample_losses sample_outputs targets_n worker_of_n validation_gradient sample_products
     """,
 }

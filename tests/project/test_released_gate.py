@@ -10,6 +10,8 @@ import torch
 
 import decentralized as dl
 from decentralized import check_labels, main, main_pruned
+from decentralized.storage.formats import FORMAT
+from decentralized.storage.score_files import read_scores
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.measuring.observers import Observer
 from decentralized.training.setup.build import build
@@ -18,8 +20,6 @@ from decentralized.training.trainer import train
 from decentralized.utils.args import Config
 from decentralized.utils.config.parser import parse
 from decentralized.utils.errors import UsageError
-from decentralized.utils.stored.formats import FORMAT
-from decentralized.utils.stored.score_files import read_scores
 from decentralized.utils.user_code import is_own
 from tests import ROOT
 from tests.command import load, read_files, refused

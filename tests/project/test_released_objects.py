@@ -7,8 +7,8 @@ import pytest
 from torch import nn
 
 import decentralized as dl
+from decentralized.storage.score_files import read_scores
 from decentralized.utils.errors import UsageError
-from decentralized.utils.stored.score_files import read_scores
 from tests import ROOT
 from tests.command import read_files
 from tests.released.objects import FLAGS, PROGRAMS

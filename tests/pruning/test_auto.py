@@ -12,11 +12,11 @@ import decentralized as dl
 from decentralized import main, main_pruned
 from decentralized.pruning.choosing.kept_samples import select_kept_samples
 from decentralized.pruning.rules.triage import gather_evidence
-from decentralized.training.scoring.stage1 import open_stage1
+from decentralized.scoring.stage1 import open_stage1
+from decentralized.storage.run_files import read_partition
 from decentralized.utils.config.parser import parse
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.errors import UsageError
-from decentralized.utils.stored.run_files import read_partition
 from decentralized.visualization.runs import find_runs
 from tests.command import arguments, load, prune, refused, summary
 
@@ -206,7 +206,7 @@ def test_regression_refuses_auto(tmp_path):
 def test_a_failed_label_check_is_told_and_not_stored(tmp_path, monkeypatch, capsys):
     flags = *LEARNED, "--flip_labels", "0.3", "--pruning_algorithm", "el2n", "--train_ratio", "0.6", "--no-control"
     with monkeypatch.context() as patch:
-        patch.setattr("decentralized.training.labels.model_outputs.memory", lambda: 1)
+        patch.setattr("decentralized.labels.model_outputs.memory", lambda: 1)
         folder = prune(tmp_path, *flags, "--selection", "triage", "cover", "grow")
     assert "in 3 prunings, the samples were chosen without the label check" in capsys.readouterr().out
     assert "memory" in load(folder / "stage2_el2n_0.6/config.json")["pruning"]["check_failure"]

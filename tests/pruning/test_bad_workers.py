@@ -9,10 +9,10 @@ import torch
 
 from decentralized.pruning.choosing import kept_samples
 from decentralized.pruning.rules import cover
+from decentralized.storage.run_files import read_partition
 from decentralized.training.protocols import load_protocol
 from decentralized.training.setup.build import build
 from decentralized.utils.args import Config
-from decentralized.utils.stored.run_files import read_partition
 from tests.command import load, prune
 
 BAD = "--bad_data 1:label_flip --num_workers 8 --max_train 1200 --epochs 8 --train_ratio 0.7".split()

@@ -10,9 +10,9 @@ from sklearn.datasets import load_digits
 
 import decentralized as dl
 from decentralized import check_labels, main, main_pruned
+from decentralized.storage.run_files import read_labels, read_partition
 from decentralized.training.core.data_split import split_data
 from decentralized.utils.args import Config
-from decentralized.utils.stored.run_files import read_labels, read_partition
 from tests.command import arguments, load, prune, refused, same_tensors, train
 
 NOISY = ("--flip_labels", "0.3", "--max_train", "600", "--epochs", "15")

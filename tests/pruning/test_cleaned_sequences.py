@@ -7,7 +7,7 @@ import pandas as pd
 import pytest
 
 from decentralized import check_labels, main, main_pruned
-from decentralized.training.scoring.stage1 import open_finished_run
+from decentralized.scoring.stage1 import open_finished_run
 from decentralized.utils.config.parser import make_config
 from decentralized.utils.config.pruning_flags import PruningConfig
 from tests.command import load

@@ -10,13 +10,13 @@ import pytest
 from scipy import stats
 
 from decentralized import main_pruned
+from decentralized.storage.pruning_sentences import describe_differences
+from decentralized.storage.run_files import read_predictions
+from decentralized.storage.run_result import Metric
 from decentralized.utils.statistics import paired_interval
-from decentralized.utils.stored.pruning_sentences import describe_differences
-from decentralized.utils.stored.run_files import read_predictions
-from decentralized.utils.stored.run_result import Metric
 from tests import command
 from tests.command import arguments, prune, refused
-from tests.training.scoring.test_pruned import stamps
+from tests.scoring.test_pruned import stamps
 
 HALF = ("--train_ratio", "0.5")
 

@@ -13,13 +13,13 @@ from sklearn.datasets import load_digits
 import decentralized as dl
 from decentralized import main, main_pruned
 from decentralized.data.core.batches import Samples
+from decentralized.experiments.cell_prunings import Prunings
+from decentralized.labels.checked_run import choose_judging_rounds
 from decentralized.pruning.choosing import kept_samples
 from decentralized.pruning.choosing.kept_samples import select_kept_samples
-from decentralized.pruning.experiment.cell_prunings import Prunings
 from decentralized.pruning.stage2 import continuation, stage2_course
 from decentralized.pruning.stage2.stage2_settings import configure_stage2
-from decentralized.training.labels.checked_run import choose_judging_rounds
-from decentralized.training.scoring.stage1 import open_stage1
+from decentralized.scoring.stage1 import open_stage1
 from decentralized.training.storage.kept_models import choose_rounds
 from decentralized.utils.config.parser import parse
 from decentralized.utils.config.pruning_flags import PruningConfig
@@ -173,7 +173,7 @@ def test_each_model_reads_a_sample_once_while_samples_are_chosen(tmp_path, monke
         return plain(samples, ids)
 
     monkeypatch.setattr(Samples, "plain", count_readings)
-    limit_changes = "decentralized.training.labels.refit.checked_judgement.limit_changes"
+    limit_changes = "decentralized.labels.refit.checked_judgement.limit_changes"
     monkeypatch.setattr(limit_changes, lambda _, first, *rest: first)
     select_kept_samples(stage1, "if", "auto")
     for ids in stage1.job.train_ids, stage1.job.val_ids:

@@ -12,10 +12,10 @@ import decentralized as dl
 from decentralized import main_pruned
 from decentralized.pruning.stage2 import stage_comparison
 from decentralized.pruning.stage2.fallback import ValidationSums, should_fall_back, sum_validation
-from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.later_model import list_later_models
-from decentralized.utils.stored.pruning_sentences import describe_verdict
-from decentralized.utils.stored.run_result import Metric
+from decentralized.storage.folder_reader import RunFolder
+from decentralized.storage.later_model import list_later_models
+from decentralized.storage.pruning_sentences import describe_verdict
+from decentralized.storage.run_result import Metric
 from tests.command import load, metrics, prune, summary
 from tests.peers.pruning.test_same_guards import make_claims
 

@@ -46,7 +46,7 @@ def test_ccs_drops_the_hardest_and_spreads_over_the_other_scores():
 
 @pytest.mark.slow
 def test_top_keeps_the_hardest_and_neither_it_nor_ccs_checks_labels(tmp_path, monkeypatch, capsys):
-    monkeypatch.setattr("decentralized.training.labels.label_check.judge_in_two_fits", None)
+    monkeypatch.setattr("decentralized.labels.label_check.judge_in_two_fits", None)
     flags = "--pruning_algorithm el2n forgetting --selection top ccs --train_ratio 0.5".split()
     table = pd.read_csv(prune(tmp_path, *flags) / "scores.csv")
     assert capsys.readouterr().out.count("in one of the runs, ties decide") == 1

@@ -9,7 +9,7 @@ from sklearn.datasets import load_digits
 
 from decentralized import main_pruned
 from decentralized.pruning.rules import growth
-from decentralized.utils.stored.run_files import read_partition
+from decentralized.storage.run_files import read_partition
 from decentralized.workers.worker_vision import Fleet
 from tests.command import Killed, arguments, load, prune, refused
 from tests.pruning.test_selection import NOISY, read_kept, train

@@ -9,7 +9,7 @@ from decentralized.pruning.rules import influential
 from decentralized.pruning.rules.influential import Demand, Learning, choose_skipped_share, is_large, measure_sizes
 from decentralized.pruning.rules.stored_harm import load_sizes
 from decentralized.pruning.rules.triage import WRONG, Evidence, place_influential
-from decentralized.training.scoring.stage1 import open_stage1
+from decentralized.scoring.stage1 import open_stage1
 from decentralized.utils.config.parser import parse
 from decentralized.utils.config.pruning_flags import PruningConfig
 from tests.command import arguments, load, prune

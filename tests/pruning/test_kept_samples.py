@@ -4,14 +4,14 @@
 import numpy as np
 import pytest
 
+from decentralized.labels.label_check import measure_margins
+from decentralized.labels.pruning_doubts import find_contradicted, find_memorized, suspect_labels
 from decentralized.pruning.choosing.kept_samples import keep_share
 from decentralized.pruning.rules import growth
 from decentralized.pruning.rules.cover import place_in_covers
 from decentralized.pruning.rules.growth import describe_pool
-from decentralized.training.labels.label_check import measure_margins
-from decentralized.training.labels.pruning_doubts import find_contradicted, find_memorized, suspect_labels
-from decentralized.training.scoring.score_cache import load_pruning_scores
-from decentralized.training.scoring.stage1 import open_stage1
+from decentralized.scoring.score_cache import load_pruning_scores
+from decentralized.scoring.stage1 import open_stage1
 from decentralized.utils.config.parser import parse
 from decentralized.utils.config.pruning_flags import PruningConfig
 from tests.command import arguments

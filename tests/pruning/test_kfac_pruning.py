@@ -10,13 +10,13 @@ import torch
 
 from decentralized import main, main_pruned
 from decentralized.attribution import kfac
+from decentralized.labels.checked_run import prepare_check
+from decentralized.labels.label_check import check_labels
+from decentralized.labels.refit import checked_judgement, further_evidence
+from decentralized.labels.sample_record import Rule
 from decentralized.pruning.choosing.kept_samples import select_kept_samples
 from decentralized.pruning.rules import stored_harm
-from decentralized.training.labels.checked_run import prepare_check
-from decentralized.training.labels.label_check import check_labels
-from decentralized.training.labels.refit import checked_judgement, further_evidence
-from decentralized.training.labels.sample_record import Rule
-from decentralized.training.scoring.stage1 import open_stage1
+from decentralized.scoring.stage1 import open_stage1
 from decentralized.utils.config.parser import parse
 from decentralized.utils.config.pruning_flags import PruningConfig
 

@@ -6,7 +6,7 @@ import pytest
 
 from decentralized.attribution.dice import score_worker_pairs
 from decentralized.attribution.method import score_samples
-from decentralized.training.scoring.stage1 import open_stage1
+from decentralized.scoring.stage1 import open_stage1
 from decentralized.utils.config.parser import parse
 from decentralized.utils.config.pruning_flags import PruningConfig
 from tests.command import arguments
@@ -26,7 +26,7 @@ def test_the_shortcuts_of_a_large_run_hardly_change_the_results(noisy, monkeypat
 
     exact = measure()
     monkeypatch.setattr("decentralized.training.measuring.evaluation_plan.SHORT_PRODUCTS", 0)
-    monkeypatch.setattr("decentralized.training.scoring.recorded_run.DRAWN", 120)
+    monkeypatch.setattr("decentralized.scoring.recorded_run.DRAWN", 120)
     for before, after, least in zip(exact, measure(), (0.999, 0.9, 0.9), strict=True):
         assert not np.array_equal(before, after) and np.corrcoef(before, after)[0, 1] > least
         assert np.linalg.norm(after) == pytest.approx(np.linalg.norm(before), rel=0.4)

@@ -2,7 +2,7 @@
 
 import pytest
 
-from decentralized.utils.stored.run_files import read_partition
+from decentralized.storage.run_files import read_partition
 from tests.command import prune
 
 NETWORK = """from torch import nn

@@ -8,8 +8,8 @@ from scipy import stats
 from sklearn.metrics import roc_auc_score
 
 from decentralized.pruning.stage2.losing_groups import compare_area, find_losers, find_losers_over_seeds
-from decentralized.utils.stored.pruning_sentences import describe_verdict
-from decentralized.utils.stored.run_result import Metric
+from decentralized.storage.pruning_sentences import describe_verdict
+from decentralized.storage.run_result import Metric
 
 NAMES = ("well", "ill")
 

@@ -9,13 +9,13 @@ import pytest
 import decentralized as dl
 from decentralized import main, main_pruned
 from decentralized.pruning.outputs.training_plan import describe_plan
+from decentralized.storage import stopwatch
+from decentralized.storage.folder_reader import RunFolder
+from decentralized.storage.later_model import list_later_models
 from decentralized.training import export, predict
 from decentralized.utils.config.parser import parse
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.process.progress import LogBar
-from decentralized.utils.stored import stopwatch
-from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.later_model import list_later_models
 from decentralized.visualization.reading.run_rows import find_runs
 from decentralized.visualization.report import write_report
 from tests.command import arguments, load, prune, refused

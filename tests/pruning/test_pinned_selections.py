@@ -6,9 +6,9 @@ from pathlib import Path
 import pytest
 import torch
 
+from decentralized.labels.margins import measure_margins
 from decentralized.pruning.choosing.kept_samples import select_kept_samples
-from decentralized.training.labels.margins import measure_margins
-from decentralized.training.scoring.stage1 import open_stage1
+from decentralized.scoring.stage1 import open_stage1
 from decentralized.utils.config.parser import parse
 from decentralized.utils.config.pruning_flags import PruningConfig
 from tests.command import arguments, load

@@ -10,13 +10,13 @@ import torch
 
 from decentralized import main_pruned
 from decentralized.pruning.rules.request import count_kept_by_worker, select_best
-from decentralized.training.scoring.retrain import mask_samples, train_replicas
-from decentralized.training.scoring.score_cache import load_scores, select_fold
-from decentralized.training.scoring.stage1 import open_stage1
+from decentralized.scoring.retrain import mask_samples, train_replicas
+from decentralized.scoring.score_cache import load_scores, select_fold
+from decentralized.scoring.stage1 import open_stage1
+from decentralized.storage.run_files import read_partition
+from decentralized.storage.score_files import read_scores
 from decentralized.utils.config.parser import parse
 from decentralized.utils.config.pruning_flags import PruningConfig
-from decentralized.utils.stored.run_files import read_partition
-from decentralized.utils.stored.score_files import read_scores
 from tests import command
 from tests.command import arguments, prune, refused, summary
 
@@ -58,7 +58,7 @@ def test_steps_that_are_done_are_not_done_again(copy, monkeypatch):
     words = ("--pruning_algorithm", "delete", "--train_ratio", "0.5", "--prune_steps", "3")
     folder = prune(copy, *words)
     assert len(list((folder / "influence").glob("delete*.zarr"))) == 3
-    monkeypatch.setattr("decentralized.training.scoring.score_cache.score_samples", None)
+    monkeypatch.setattr("decentralized.scoring.score_cache.score_samples", None)
     shutil.rmtree(folder / "stage2_delete_0.5_steps3")
     prune(copy, *words)
     assert summary(folder / "stage2_delete_0.5_steps3")["rounds"] == summary(folder / "stage1")["rounds"]

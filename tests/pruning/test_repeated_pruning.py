@@ -6,10 +6,10 @@ import torch
 
 from decentralized import main_pruned
 from decentralized.pruning.choosing import kept_samples
+from decentralized.storage.folder_reader import RunFolder
+from decentralized.storage.pruning_sentences import is_unchanged
 from decentralized.training.core.data_split import split_data
 from decentralized.utils.args import Config
-from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.pruning_sentences import is_unchanged
 from decentralized.visualization.plot_utils import draw_stage_losses
 from tests.command import prune
 

@@ -3,11 +3,11 @@
 import pytest
 
 from decentralized import main_pruned
+from decentralized.storage.run_files import read_partition
 from decentralized.utils.args import Config
 from decentralized.utils.config.parser import parse
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.config.second_network import OF_A_NETWORK
-from decentralized.utils.stored.run_files import read_partition
 from tests.command import load, prune
 
 

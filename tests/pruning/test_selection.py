@@ -12,14 +12,14 @@ from torch import nn
 
 import decentralized as dl
 from decentralized import main, main_pruned
+from decentralized.labels.pruning_doubts import suspect_labels
 from decentralized.pruning.rules.cover import rank_samples
 from decentralized.pruning.rules.kept_counts import count_kept
-from decentralized.training.labels.pruning_doubts import suspect_labels
-from decentralized.training.scoring.stage1 import open_stage1
+from decentralized.scoring.stage1 import open_stage1
+from decentralized.storage.run_files import read_partition
+from decentralized.storage.score_files import read_scores
 from decentralized.utils.config.parser import parse
 from decentralized.utils.config.pruning_flags import PruningConfig
-from decentralized.utils.stored.run_files import read_partition
-from decentralized.utils.stored.score_files import read_scores
 from tests.command import arguments, load, prune, refused, summary
 
 HALF = ("--pruning_algorithm", "if", "--train_ratio", "0.5", "--no-control")

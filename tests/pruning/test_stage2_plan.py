@@ -10,12 +10,12 @@ from decentralized.pruning.choosing.kept_samples import draw_as_many, select_sta
 from decentralized.pruning.stage2.placed_plan import resolve_plans
 from decentralized.pruning.stage2.stage2_record import Origin, Stage2
 from decentralized.pruning.stage2.stage2_settings import resolve_course
-from decentralized.training.scoring.stage1 import open_stage1
+from decentralized.scoring.stage1 import open_stage1
+from decentralized.storage.folder_reader import RunFolder
+from decentralized.storage.pruning_sentences import EQUAL_STEPS
 from decentralized.utils.config.parser import parse
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.statistics import share_interval
-from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.pruning_sentences import EQUAL_STEPS
 from decentralized.visualization.experiment_results import read_settings
 from decentralized.visualization.reading.run_names import read_seeds_row
 from decentralized.visualization.reading.stage_groups import StageGroup

@@ -5,14 +5,9 @@ from __future__ import annotations
 import pytest
 
 from decentralized import main_pruned
-from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.pruning_sentences import (
-    describe_verdict,
-    name_pruning,
-    suggest_pruning,
-    title_comparison,
-)
-from decentralized.utils.stored.run_result import Metric
+from decentralized.storage.folder_reader import RunFolder
+from decentralized.storage.pruning_sentences import describe_verdict, name_pruning, suggest_pruning, title_comparison
+from decentralized.storage.run_result import Metric
 from decentralized.visualization.report import write_report
 
 LOSS = {"algorithm": "if", "selection": "cover", "ratio": 0.5, "over_stage1": (-0.073, -0.1, -0.04)}

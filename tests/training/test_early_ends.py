@@ -6,12 +6,12 @@ import torch
 from decentralized import main
 from decentralized.attribution.cascade import score_edges
 from decentralized.attribution.method import score_samples
+from decentralized.scoring.query_scores import score_predictions, select_test_samples
+from decentralized.scoring.recorded_run import RecordedRun
+from decentralized.scoring.retrain import train_replicas
+from decentralized.scoring.stage1 import open_stage1
 from decentralized.training import trainer
 from decentralized.training.protocols import load_protocol
-from decentralized.training.scoring.query_scores import score_predictions, select_test_samples
-from decentralized.training.scoring.recorded_run import RecordedRun
-from decentralized.training.scoring.retrain import train_replicas
-from decentralized.training.scoring.stage1 import open_stage1
 from decentralized.training.storage import checkpoint
 from decentralized.utils.config.parser import parse
 from decentralized.utils.config.pruning_flags import PruningConfig

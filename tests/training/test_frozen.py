@@ -10,12 +10,12 @@ import torch
 import decentralized as dl
 from decentralized import main, main_pruned
 from decentralized.networks import find_head, load_model, read_trained
+from decentralized.storage.run_files import read_predictions
 from decentralized.training.core.frozen_features import BATCH, FrozenNetwork
 from decentralized.training.core.text_batches import find_ignored_padding
 from decentralized.training.prediction.trained_model import open_model
 from decentralized.training.setup.build import build
 from decentralized.utils.args import Config
-from decentralized.utils.stored.run_files import read_predictions
 
 FLAGS = "--max_train 200 --num_workers 3 --epochs 3 --model cnn --trainable head --quiet --no-plots"
 

@@ -9,9 +9,9 @@ from pathlib import Path
 import pytest
 
 from decentralized import main as train
+from decentralized.storage.run_files import read_json
 from decentralized.training.grid import cells_of, main
 from decentralized.utils.errors import UsageError
-from decentralized.utils.stored.run_files import read_json
 from tests.visualization.report.test_report import Page
 
 WORDS = "--model mlp --num_workers 4 --max_train 400 --epochs 1 --quiet".split()

@@ -7,7 +7,7 @@ from PIL import Image
 import decentralized as dl
 from decentralized import main
 from decentralized.networks.input_size import read_input_size
-from decentralized.utils.stored.run_files import read_json
+from decentralized.storage.run_files import read_json
 from tests import import_beside_torchvision
 from tests.command import refused
 from tests.networks.test_published_networks import publish

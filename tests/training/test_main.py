@@ -19,6 +19,7 @@ from decentralized.attribution.method import Method
 from decentralized.data.core.batches import Samples
 from decentralized.data.dataset_loader import load_dataset
 from decentralized.homogeneous.args import PaperConfig, WalkConfig
+from decentralized.storage.run_files import read_labels, read_partition
 from decentralized.training.grid import GridConfig
 from decentralized.training.setup import execution as training_execution
 from decentralized.utils import registry
@@ -27,7 +28,6 @@ from decentralized.utils.config.fields import GROUPS
 from decentralized.utils.config.parser import parse
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.errors import UsageError
-from decentralized.utils.stored.run_files import read_labels, read_partition
 from decentralized.valuation.args import ValuationConfig
 from tests import ROOT, command
 from tests.command import arguments, metrics, refused, same_tensors, summary, train

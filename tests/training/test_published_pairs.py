@@ -16,7 +16,7 @@ import scipy.io
 from PIL import Image
 
 from decentralized import main_pruned
-from decentralized.utils.stored.run_files import read_partition
+from decentralized.storage.run_files import read_partition
 from tests import import_beside_torchvision
 from tests.command import summary
 from tests.small_networks import shrink_networks

@@ -10,11 +10,11 @@ import torch
 from hypothesis import given, strategies as st
 from sklearn.linear_model import LogisticRegression
 
-from decentralized.training.scoring.recorded_run import RecordedRun
+from decentralized.scoring.recorded_run import RecordedRun
+from decentralized.storage.score_files import read_scores
 from decentralized.training.setup.build import build
 from decentralized.utils.errors import UsageError
 from decentralized.utils.registry import VALUATIONS
-from decentralized.utils.stored.score_files import read_scores
 from decentralized.valuation import truth as valuation_truth
 from decentralized.valuation.__main__ import main
 from decentralized.valuation.args import ValuationConfig

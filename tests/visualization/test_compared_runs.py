@@ -6,7 +6,7 @@ import numpy as np
 import pytest
 
 from decentralized.pruning.jobs.publishing import describe_loss_curves
-from decentralized.utils.stored.run_files import MetricsLog
+from decentralized.storage.run_files import MetricsLog
 from decentralized.visualization.drawing.method_looks import style_method, style_methods
 from decentralized.visualization.drawing.style import METHODS
 from decentralized.visualization.plot_utils import draw_stage_losses

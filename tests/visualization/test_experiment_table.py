@@ -6,9 +6,9 @@ import numpy as np
 import pytest
 import scipy.stats
 
+from decentralized.storage.run_result import Metric
 from decentralized.utils.errors import UsageError
 from decentralized.utils.significance import Difference, correct_by_holm, estimate_detectable, subtract_seeds
-from decentralized.utils.stored.run_result import Metric
 from decentralized.visualization.drawing.panel_grid import rename_curves
 from decentralized.visualization.experiment_results import read_settings
 from decentralized.visualization.experiment_table import format_table

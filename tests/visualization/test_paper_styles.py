@@ -3,7 +3,7 @@
 import os
 import shutil
 
-from decentralized.utils.stored.run_files import read_json, write_json
+from decentralized.storage.run_files import read_json, write_json
 from decentralized.visualization import plot_command
 from decentralized.visualization.drawing.measures import Shown
 from decentralized.visualization.drawing.method_looks import style_curve, style_methods, style_stages

@@ -11,8 +11,8 @@ import numpy as np
 import pytest
 from matplotlib.image import imread
 
-from decentralized.utils.stored.run_files import MetricsLog, UsageError
-from decentralized.utils.stored.stage_folders import first_stage, seeds_of, stages_of
+from decentralized.storage.run_files import MetricsLog, UsageError
+from decentralized.storage.stage_folders import first_stage, seeds_of, stages_of
 from decentralized.visualization import plot_command
 from decentralized.visualization.plots.several_runs import compare_path, seeds_path
 from tests import ROOT

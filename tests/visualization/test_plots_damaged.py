@@ -12,8 +12,8 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.run_files import UsageError, write_confusion, write_json, write_labels, write_partition
+from decentralized.storage.folder_reader import RunFolder
+from decentralized.storage.run_files import UsageError, write_confusion, write_json, write_labels, write_partition
 from decentralized.visualization.plots.figures import plot_folder, plot_run
 from decentralized.visualization.plots.several_runs import plot_compare, plot_seeds
 from tests.visualization.plots.test_influence_plots import audit_of, node_view, write

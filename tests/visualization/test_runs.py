@@ -13,7 +13,7 @@ import pytest
 from matplotlib.figure import Figure
 
 from decentralized import main, main_pruned
-from decentralized.utils.stored.run_files import read_json, write_json
+from decentralized.storage.run_files import read_json, write_json
 from decentralized.visualization.drawing.style import save
 from decentralized.visualization.report import write_report
 from decentralized.visualization.runs import differing, find_best, find_runs, main as command, sorted_by, write_index

@@ -8,8 +8,8 @@ import io
 import numpy as np
 import pytest
 
-from decentralized.utils.stored.run_files import MetricsLog, write_json, write_labels, write_partition, write_sources
-from decentralized.utils.stored.score_files import write_scores
+from decentralized.storage.run_files import MetricsLog, write_json, write_labels, write_partition, write_sources
+from decentralized.storage.score_files import write_scores
 from decentralized.visualization import samples
 from tests.command import refused
 

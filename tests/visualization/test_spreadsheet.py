@@ -9,7 +9,7 @@ import pytest
 
 from decentralized.data import index, resize
 from decentralized.data.dataset_loader import load_dataset
-from decentralized.utils.stored.run_files import MetricsLog, write_json
+from decentralized.storage.run_files import MetricsLog, write_json
 from decentralized.visualization import runs, samples
 from decentralized.visualization.spreadsheet import write_table
 from tests.data.medical_files import picture

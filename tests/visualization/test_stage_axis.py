@@ -9,8 +9,8 @@ from torch import nn
 
 import decentralized as dl
 from decentralized import main_pruned
-from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.pruning_sentences import EQUAL_STEPS
+from decentralized.storage.folder_reader import RunFolder
+from decentralized.storage.pruning_sentences import EQUAL_STEPS
 from decentralized.visualization.drawing.measures import Shown
 from decentralized.visualization.drawing.style import draw_mean_curve
 from decentralized.visualization.experiment_figures import draw_experiment

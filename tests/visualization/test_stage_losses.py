@@ -13,7 +13,7 @@ from matplotlib.backends.backend_agg import FigureCanvasAgg
 from matplotlib.figure import Figure
 from matplotlib.image import imread
 
-from decentralized.utils.stored.run_files import MetricsLog, write_json
+from decentralized.storage.run_files import MetricsLog, write_json
 from decentralized.visualization import plot_command, runs
 from decentralized.visualization.drawing.style import style
 from decentralized.visualization.plots.figures import draw_figures

@@ -7,11 +7,11 @@ import pytest
 
 import decentralized as dl
 from decentralized.pruning.outputs.score_table import write_score_table
-from decentralized.training.scoring.reliability import read_audited_lds
-from decentralized.training.scoring.stage1 import open_stage1
+from decentralized.scoring.reliability import read_audited_lds
+from decentralized.scoring.stage1 import open_stage1
+from decentralized.storage.pruning_sentences import explain_selections, name_swept_method
 from decentralized.utils.config.parser import make_config
 from decentralized.utils.config.pruning_flags import PruningConfig
-from decentralized.utils.stored.pruning_sentences import explain_selections, name_swept_method
 from decentralized.visualization.reading.sample_scores import load_rows
 from decentralized.visualization.report import write_report
 from tests import ROOT

@@ -18,6 +18,7 @@ from torch.nn.functional import cross_entropy
 from decentralized import main
 from decentralized.data.core.batches import PADDING, Batches
 from decentralized.networks import load_model
+from decentralized.storage.sentences import describe_privacy
 from decentralized.training.protocols import check_differentiable, load_protocol
 from decentralized.training.setup.build import build
 from decentralized.training.setup.privacy import epsilon, spent, steps_made
@@ -25,7 +26,6 @@ from decentralized.training.storage import checkpoint
 from decentralized.utils.args import Config
 from decentralized.utils.errors import UsageError
 from decentralized.utils.random import normals
-from decentralized.utils.stored.sentences import describe_privacy
 from decentralized.valuation import __main__ as valuation__main
 from decentralized.valuation.args import ValuationConfig
 from decentralized.valuation.coalitions import all_coalitions, train_coalitions

@@ -7,10 +7,10 @@ import pytest
 import torch
 
 from decentralized import main
+from decentralized.storage.run_files import read_summary
 from decentralized.training.setup.build import build
 from decentralized.utils.args import Config
 from decentralized.utils.config.parser import parse
-from decentralized.utils.stored.run_files import read_summary
 from decentralized.valuation.args import ValuationConfig
 from decentralized.valuation.institutions import institution_tests
 from tests.runs import digits_job

@@ -19,8 +19,8 @@ from torch import Tensor, nn
 
 from decentralized.data.cache_space import LIMIT_VARIABLE, locate_features, make_room, read_limit
 from decentralized.data.core.batches import Samples
+from decentralized.storage.tensor_files import read_tensors, write_tensors
 from decentralized.utils.digest import digest_json, digest_tensors
-from decentralized.utils.stored.tensor_files import read_tensors, write_tensors
 from decentralized.utils.wording import format_bytes
 
 OF_SPREAD, OF_SIZE = 1e-4, 1e-5  # rounding: shares of a feature's deviation over the probes, and of the size of all

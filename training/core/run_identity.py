@@ -16,6 +16,7 @@ from typing import Any
 from torch import Tensor
 
 from decentralized.data.fingerprint import data_differences
+from decentralized.storage.upgrade import is_older, read_run_config
 from decentralized.utils.args import Config
 from decentralized.utils.config.data_flags import ReaderFlags
 from decentralized.utils.config.fields import marked, read_type_hints
@@ -23,7 +24,6 @@ from decentralized.utils.config.from_record import file_digests
 from decentralized.utils.digest import digest_json, digest_tensors
 from decentralized.utils.errors import UsageError, name_flag
 from decentralized.utils.process.progress import say_once
-from decentralized.utils.stored.upgrade import is_older, read_run_config
 from decentralized.utils.user_code import is_own, short
 
 Identity = dict[str, Any]

@@ -19,6 +19,20 @@ from torch import Tensor
 from decentralized.data.tasks.task import Task
 from decentralized.networks import save_model
 from decentralized.networks.frozen_parts import list_shared_tensors
+from decentralized.storage.folder_reader import RunFolder
+from decentralized.storage.run_files import (
+    read_predictions,
+    read_result,
+    write_confusion,
+    write_json,
+    write_predictions,
+)
+from decentralized.storage.run_result import Interval
+from decentralized.storage.sentences import (
+    describe_constant_answer,
+    describe_left_out_models,
+    describe_model_difference,
+)
 from decentralized.training.core.meaning import Meaning
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.measuring import simple_models
@@ -36,20 +50,6 @@ from decentralized.training.setup.privacy import spent, steps_made
 from decentralized.utils.errors import ConstantAnswerWarning
 from decentralized.utils.process.progress import say_once
 from decentralized.utils.statistics import FEWEST_TO_COMPARE, paired_interval
-from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.run_files import (
-    read_predictions,
-    read_result,
-    write_confusion,
-    write_json,
-    write_predictions,
-)
-from decentralized.utils.stored.run_result import Interval
-from decentralized.utils.stored.sentences import (
-    describe_constant_answer,
-    describe_left_out_models,
-    describe_model_difference,
-)
 from decentralized.workers.engines.row_layout import constants_of
 from decentralized.workers.worker_vision import Fleet
 

@@ -9,7 +9,7 @@ from typing import Any
 import numpy as np
 
 from decentralized.data.dataset_loader import Dataset
-from decentralized.utils.stored.run_result import Result
+from decentralized.storage.run_result import Result
 
 LARGEST_LUCK = 0.05  # a larger lead over chance counts as learned, however few the test samples are
 

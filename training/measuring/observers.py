@@ -8,14 +8,14 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Any, Protocol
 
+from decentralized.storage.folder_reader import RunFolder
+from decentralized.storage.run_files import MetricsLog
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.protocols import Round
 from decentralized.utils.args import Config
 from decentralized.utils.errors import check_installed, name_flag
 from decentralized.utils.process.progress import bar
 from decentralized.utils.registry import OBSERVERS, load
-from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.run_files import MetricsLog
 from decentralized.utils.wording import count_noun
 from decentralized.workers.worker_vision import Fleet
 

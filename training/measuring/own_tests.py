@@ -15,6 +15,8 @@ import numpy as np
 import torch
 from torch import Tensor
 
+from decentralized.storage.folder_reader import RunFolder
+from decentralized.storage.run_files import write_own_tests
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.measuring.owner_figures import group_test_ids
 from decentralized.training.personal import owner_fit
@@ -23,8 +25,6 @@ from decentralized.training.personal.owner_fit import NoPersonalModel, PersonalF
 from decentralized.training.personal.owners import Owner, list_owners
 from decentralized.utils.errors import in_short
 from decentralized.utils.statistics import FEWEST_TO_COMPARE
-from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.run_files import write_own_tests
 from decentralized.workers.evaluation import compute_outputs
 from decentralized.workers.worker_vision import Fleet
 

@@ -11,13 +11,13 @@ from collections.abc import Iterator
 
 import torch
 
+from decentralized.storage.folder_reader import RunFolder
+from decentralized.storage.run_files import write_json
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.protocols import Round, check_algorithm
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.devices import fetch
-from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.run_files import write_json
 from decentralized.workers.parallel import distributed
 
 

@@ -15,8 +15,8 @@ import numpy as np
 
 from decentralized.data.tasks.classification import Classification
 from decentralized.data.tasks.task import Task
+from decentralized.storage.folder_reader import RunFolder
 from decentralized.training.core.prepared_job import Job
-from decentralized.utils.stored.folder_reader import RunFolder
 
 LEAST_BUDGET = 10.0  # seconds for all simple models of a training
 SHARE_OF_TRAINING = 0.5

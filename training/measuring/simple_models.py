@@ -23,9 +23,9 @@ from decentralized.data.tasks.classification import Classification
 from decentralized.data.tasks.multilabel import UNKNOWN, Multilabel
 from decentralized.data.tasks.regression import Regression
 from decentralized.data.tasks.task import Task
+from decentralized.storage.stopwatch import CONTROLS, count_time
 from decentralized.training.measuring import simple_costs
 from decentralized.utils.process.progress import say_once
-from decentralized.utils.stored.stopwatch import CONTROLS, count_time
 
 MOST_EXACT_WORK = 4e5  # rows x features x trees of an iteration, up to which exact boosting takes a few seconds
 MOST_TERMS = 50_000  # words, and as many runs of letters

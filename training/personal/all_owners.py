@@ -11,13 +11,13 @@ from collections.abc import Sequence
 
 from torch import Tensor
 
+from decentralized.storage.folder_reader import RunFolder
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.personal.owner_fit import NoPersonalModel, PersonalFit, fit_personal_model
 from decentralized.training.personal.owners import Owner
 from decentralized.training.personal.personal_files import locate_personal_file, write_personal_file
 from decentralized.utils.errors import in_short, show_text
 from decentralized.utils.process.progress import bar, say, say_once
-from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.wording import count_noun
 
 MADE_UNASKED = True  # for named owners

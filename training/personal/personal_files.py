@@ -19,6 +19,9 @@ from torch import Tensor
 
 from decentralized.networks import find_head
 from decentralized.networks.model_files import digest_content
+from decentralized.storage.folder_reader import RunFolder
+from decentralized.storage.formats import FORMAT, check_format
+from decentralized.storage.tensor_files import PRIVATE, read_tensor_file, write_tensor_file
 from decentralized.training.core.frozen_features import take_raw_features
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.personal.adapted_layer import Layer
@@ -29,9 +32,6 @@ from decentralized.training.prediction.trained_model import TrainedModel, model_
 from decentralized.utils.digest import digest_tensors
 from decentralized.utils.errors import UsageError, unknown_name
 from decentralized.utils.files import parse_json
-from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.formats import FORMAT, check_format
-from decentralized.utils.stored.tensor_files import PRIVATE, read_tensor_file, write_tensor_file
 
 LONGEST_NAME = 40  # letters of an owner's name in the name of its file
 OWNER_HELP = "use the personal model of this owner, or of the worker with this number (default: the averaged model)"

@@ -5,10 +5,10 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Any
 
+from decentralized.storage.folder_reader import RunFolder
 from decentralized.training.core.data_split import load_data
 from decentralized.utils.args import Config
 from decentralized.utils.config.parser import parse
-from decentralized.utils.stored.folder_reader import RunFolder
 
 
 def read_run_notes(run_dir: Path) -> dict[str, Any]:

@@ -17,11 +17,11 @@ from decentralized.data.core.kinds import SampleKind, describe_samples
 from decentralized.data.tasks.task import Task
 from decentralized.networks import read_trained
 from decentralized.networks.kernels import avoid_fused_attention, avoid_nnpack
+from decentralized.storage.folder_reader import RunFolder
 from decentralized.training.core.meaning import Meaning, read_meaning
 from decentralized.training.prediction.run_notes import read_run_notes
 from decentralized.utils.errors import UsageError
 from decentralized.utils.registry import DECODERS, load
-from decentralized.utils.stored.folder_reader import RunFolder
 
 BATCH = 128
 

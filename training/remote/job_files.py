@@ -22,6 +22,9 @@ from functools import cached_property
 from pathlib import Path
 from typing import Any, NoReturn
 
+from decentralized.storage.formats import FORMAT, check_format
+from decentralized.storage.run_files import write_json
+from decentralized.storage.upgrade import is_older, upgrade_record
 from decentralized.training.core.prepared_job import Execution, Job
 from decentralized.training.core.run_identity import list_changed_settings
 from decentralized.training.setup.build import build
@@ -34,9 +37,6 @@ from decentralized.utils.errors import UsageError, choose
 from decentralized.utils.files import parse_json, read_bytes
 from decentralized.utils.process.pending_results import ResultsMissing
 from decentralized.utils.registry import JOBS, load
-from decentralized.utils.stored.formats import FORMAT, check_format
-from decentralized.utils.stored.run_files import write_json
-from decentralized.utils.stored.upgrade import is_older, upgrade_record
 
 RESULT = ".result.json"
 DIRECTIONS = marked(Config, "job")

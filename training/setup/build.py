@@ -26,6 +26,8 @@ from decentralized.networks.own_forms import has_one_logit, try_network
 from decentralized.networks.randomness import hashed, is_random
 from decentralized.networks.shared_norms import share_statistics
 from decentralized.networks.trial_pass import check_network, mark_head
+from decentralized.storage.formats import FORMAT
+from decentralized.storage.provenance import provenance
 from decentralized.training.core import skew
 from decentralized.training.core.data_split import DataSplit, prune_shards, resolve_workers, split_data
 from decentralized.training.core.free_memory import check_room
@@ -67,8 +69,6 @@ from decentralized.utils.process.machine import cores
 from decentralized.utils.process.progress import say_once
 from decentralized.utils.random import derive_seed
 from decentralized.utils.registry import NETWORKS, find_built_in, is_of_user
-from decentralized.utils.stored.formats import FORMAT
-from decentralized.utils.stored.provenance import provenance
 from decentralized.utils.user_code import is_own
 from decentralized.workers.engines.row_layout import shell
 from decentralized.workers.parallel import distributed

@@ -10,11 +10,11 @@ from decentralized.data.checked.checked_parts import list_given_parts
 from decentralized.data.checked.checked_reading import has_true_labels
 from decentralized.data.checked.checked_rows import VAL
 from decentralized.data.core.arrays import Checks
+from decentralized.storage.folder_reader import RunFolder
 from decentralized.training.core.prepared_job import Job
 from decentralized.utils.config.from_record import stage1_at
 from decentralized.utils.config.pruning_flags import JudgeWithAddedChecks, PruningConfig
 from decentralized.utils.errors import UsageError
-from decentralized.utils.stored.folder_reader import RunFolder
 
 
 def separate_added_checks(config: PruningConfig, find_folder: Callable[[PruningConfig], Path]) -> PruningConfig:

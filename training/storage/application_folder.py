@@ -16,6 +16,11 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import TypeVar
 
+from decentralized.storage.folder_reader import RunFolder
+from decentralized.storage.formats import FORMAT
+from decentralized.storage.provenance import provenance
+from decentralized.storage.run_files import read_record, write_json
+from decentralized.storage.upgrade import is_older, read_run_config, upgrade_record
 from decentralized.training.core.run_identity import Identity, announce_older_record
 from decentralized.training.storage.resolve import resolve_config
 from decentralized.training.storage.run_folder import find_run_folder, lock_run_folder
@@ -27,11 +32,6 @@ from decentralized.utils.process.command import explain_interrupt
 from decentralized.utils.process.pending_results import ResultsMissing, run_each
 from decentralized.utils.process.progress import within
 from decentralized.utils.process.shell_words import quote_word
-from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.formats import FORMAT
-from decentralized.utils.stored.provenance import provenance
-from decentralized.utils.stored.run_files import read_record, write_json
-from decentralized.utils.stored.upgrade import is_older, read_run_config, upgrade_record
 
 C = TypeVar("C", bound=Config)
 R = TypeVar("R")

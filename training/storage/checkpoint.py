@@ -26,11 +26,11 @@ from typing import Any
 import torch
 from torch import Tensor
 
+from decentralized.storage.folder_reader import RunFolder
+from decentralized.storage.formats import FORMAT, check_format
+from decentralized.storage.tensor_files import read_tensor_file, write_tensor_file
 from decentralized.utils.digest import digest_tensors
 from decentralized.utils.errors import UsageError
-from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.formats import FORMAT, check_format
-from decentralized.utils.stored.tensor_files import read_tensor_file, write_tensor_file
 from decentralized.workers.optimizers import canonical_state, state_from_canonical
 from decentralized.workers.worker_vision import Fleet
 

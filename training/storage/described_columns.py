@@ -5,10 +5,10 @@ from __future__ import annotations
 from pathlib import Path
 
 from decentralized.data.columns.column_file import format_file, format_rows
+from decentralized.storage.cleaned_files import write_sparing_edits
+from decentralized.storage.folder_reader import RunFolder
 from decentralized.training.core.prepared_job import Job
 from decentralized.utils.process.progress import say_once
-from decentralized.utils.stored.cleaned_files import write_sparing_edits
-from decentralized.utils.stored.folder_reader import RunFolder
 
 
 def say_columns(job: Job) -> None:

@@ -12,11 +12,11 @@ from pathlib import Path
 
 from torch import Tensor
 
+from decentralized.storage.folder_reader import RunFolder
 from decentralized.training.core.new_labels import KINDS
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.protocols import load_protocol
 from decentralized.training.storage import checkpoint
-from decentralized.utils.stored.folder_reader import RunFolder
 
 STATES = 8  # of a training that judge its labels, the last one included
 FREE_BYTES = 250e6  # that the models may take; more only where the last checkpoint is larger

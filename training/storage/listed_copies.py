@@ -19,11 +19,11 @@ from torch import Tensor
 from decentralized.data.core.arrays import Arrays, Copies
 from decentralized.data.display import texts_of
 from decentralized.data.duplicates import find_copies, has_images, name_samples, say_shared_copies
+from decentralized.storage.folder_reader import RunFolder
 from decentralized.training.core.prepared_job import Job
 from decentralized.utils.files import encode_csv, protect_cell, replaced
 from decentralized.utils.process.notes import NoteKind, get_kind
 from decentralized.utils.process.progress import say_once
-from decentralized.utils.stored.folder_reader import RunFolder
 
 HEADER = ("group", "match", "part", "source", "label", "text")
 LONGEST_TEXT = 80  # letters

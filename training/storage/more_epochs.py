@@ -12,6 +12,8 @@ import os
 import shutil
 from pathlib import Path
 
+from decentralized.storage.folder_reader import RunFolder
+from decentralized.storage.run_files import read_json, read_result, write_json
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.protocols import load_protocol, measure_rounds
 from decentralized.training.setup.build import change_length, describe
@@ -21,8 +23,6 @@ from decentralized.training.storage.run_folder import list_derived_files
 from decentralized.training.storage.same_run import check_same_training
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.progress import say
-from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.run_files import read_json, read_result, write_json
 from decentralized.workers.parallel import distributed
 
 # What a run writes at its end. The first one says that it ended.

@@ -7,7 +7,7 @@
 
 The data decide what is still open, such as the number of owners or the epochs of a table (``resolve_workers``). A file
 of corrections that has gone is replaced by the run's copy (``use_stored_corrections``). Default ``--methods`` that
-cannot score the algorithm are left out (``select_methods`` in training/scoring/stage1.py).
+cannot score the algorithm are left out (``select_methods`` in scoring/stage1.py).
 
 A command resolves its settings once, by ``resolve_config`` or ``resolve_command``. Cells of a grid, and functions
 that programs call, such as ``build``, ``train_seeds`` and ``open_stage1``, only fill in what the data decide.
@@ -21,6 +21,8 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any, TypeVar
 
+from decentralized.storage.folder_reader import RunFolder
+from decentralized.storage.upgrade import is_older, read_run_config
 from decentralized.training.core.data_split import resolve_workers
 from decentralized.training.storage.added_checks import separate_added_checks
 from decentralized.training.storage.run_folder import find_run_folder, name_run
@@ -35,8 +37,6 @@ from decentralized.utils.config.skew_flags import REMEDIES
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.progress import say_once
 from decentralized.utils.process.shell_words import quote_word
-from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.upgrade import is_older, read_run_config
 
 C = TypeVar("C", bound=Config)
 

@@ -15,6 +15,9 @@ from pathlib import Path
 from typing import Any
 
 from decentralized.networks.model_files import complete_borrowers
+from decentralized.storage.cleaned_files import list_unedited
+from decentralized.storage.folder_reader import DERIVED, OVER_SEEDS, RunFolder
+from decentralized.storage.run_files import read_json
 from decentralized.training.core.run_identity import list_changed_settings
 from decentralized.utils.args import Config
 from decentralized.utils.config.conditions import asks_graph
@@ -26,9 +29,6 @@ from decentralized.utils.digest import digest_json
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.lock import locked
 from decentralized.utils.process.progress import say
-from decentralized.utils.stored.cleaned_files import list_unedited
-from decentralized.utils.stored.folder_reader import DERIVED, OVER_SEEDS, RunFolder
-from decentralized.utils.stored.run_files import read_json
 from decentralized.utils.user_code import short
 from decentralized.workers.parallel import distributed
 

@@ -22,6 +22,10 @@ import torch
 from torch import Tensor
 
 from decentralized.data.fingerprint import data_differences
+from decentralized.storage.folder_reader import RunFolder
+from decentralized.storage.formats import FORMAT
+from decentralized.storage.run_files import read_json, read_result, write_json
+from decentralized.storage.upgrade import is_older
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.protocols import load_protocol
 from decentralized.training.storage import checkpoint
@@ -35,10 +39,6 @@ from decentralized.utils.args import Config
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.progress import bar, say_once
 from decentralized.utils.process.shell_words import quote_word
-from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.formats import FORMAT
-from decentralized.utils.stored.run_files import read_json, read_result, write_json
-from decentralized.utils.stored.upgrade import is_older
 from decentralized.workers.evaluation import evaluate_rows, evenly_spread
 from decentralized.workers.parallel import distributed
 

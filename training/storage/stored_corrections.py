@@ -7,12 +7,12 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import TypeVar
 
+from decentralized.storage.folder_reader import RunFolder
+from decentralized.storage.run_files import read_json, write_atomically
 from decentralized.utils.args import Config
 from decentralized.utils.config.from_record import locate_copy
 from decentralized.utils.files import read_bytes
 from decentralized.utils.process.progress import say_once
-from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.run_files import read_json, write_atomically
 
 C = TypeVar("C", bound=Config)
 

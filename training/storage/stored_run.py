@@ -15,6 +15,9 @@ from pathlib import Path
 from typing import Any, TypeVar
 
 from decentralized.data.fingerprint import data_differences
+from decentralized.storage.folder_reader import RunFolder
+from decentralized.storage.run_files import read_record
+from decentralized.storage.upgrade import read_run_config
 from decentralized.training.core.prepared_job import Execution, Job
 from decentralized.training.core.run_identity import Identity
 from decentralized.training.setup.build import build
@@ -25,9 +28,6 @@ from decentralized.utils.config.fields import marked, read_type_hints
 from decentralized.utils.config.from_record import file_digests
 from decentralized.utils.errors import UsageError, name_flag
 from decentralized.utils.process.progress import say_once
-from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.run_files import read_record
-from decentralized.utils.stored.upgrade import read_run_config
 from decentralized.workers.parallel import distributed
 
 C = TypeVar("C", bound=Config)

@@ -7,11 +7,11 @@ import itertools
 from pathlib import Path
 from typing import Any
 
+from decentralized.storage.folder_reader import RunFolder
+from decentralized.storage.run_files import read_json, write_json
+from decentralized.storage.run_result import Metric
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.progress import say
-from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.run_files import read_json, write_json
-from decentralized.utils.stored.run_result import Metric
 
 
 def write_sweep(folder: Path, record: dict[str, Any]) -> None:

@@ -15,12 +15,12 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from decentralized.storage.folder_reader import RunFolder
+from decentralized.storage.formats import check_format
+from decentralized.storage.upgrade import upgrade_record
 from decentralized.utils.config.fields import marked, read_type_hints
 from decentralized.utils.errors import UsageError, name_flag, unknown_name
 from decentralized.utils.files import parse_json, read_bytes
-from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.formats import check_format
-from decentralized.utils.stored.upgrade import upgrade_record
 from decentralized.utils.user_code import file_of, is_own
 
 if TYPE_CHECKING:

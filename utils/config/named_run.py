@@ -6,12 +6,12 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
+from decentralized.storage.checked_json import read_json
+from decentralized.storage.folder_reader import RunFolder
 from decentralized.utils.args import Config
 from decentralized.utils.config.from_record import stage1_at
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.shell_words import quote_word
-from decentralized.utils.stored.checked_json import read_json
-from decentralized.utils.stored.folder_reader import RunFolder
 
 
 def find_record(config_class: type[Config], given: Mapping[str, Any]) -> str | None:

@@ -8,11 +8,11 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
+from decentralized.storage.origin_names import COMPUTED, GIVEN
 from decentralized.utils.args import Config
 from decentralized.utils.config.defaults import is_default
 from decentralized.utils.config.parser import read_given_settings
 from decentralized.utils.process.command import is_in_command, undo_at_end
-from decentralized.utils.stored.origin_names import COMPUTED, GIVEN
 
 FROM_FILES = ("dataset_name", "model", "partition")  # to find their defaults again would read the data again
 

@@ -14,6 +14,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Any, TypeVar
 
+from decentralized.storage.origin_names import GIVEN
 from decentralized.utils.args import Config
 from decentralized.utils.config.conditions import check_options, drop_unused_options
 from decentralized.utils.config.defaults import choose_defaults, find_default
@@ -25,7 +26,6 @@ from decentralized.utils.config.second_network import divide_flags
 from decentralized.utils.config.suggestions import suggest_flag
 from decentralized.utils.errors import USER_NAMES, UsageError, name_flag, spell_flags
 from decentralized.utils.registry import also_taken, spell_dataset
-from decentralized.utils.stored.origin_names import GIVEN
 from decentralized.utils.user_code import allow, format_options, is_own
 
 C = TypeVar("C", bound=Config)

@@ -400,7 +400,7 @@ class JudgeWithAddedChecks(str):
 
 
 class KnownJudge(str):
-    """Name a judge that a run has recognized by its weights (training/storage/known_judges.py)."""
+    """Name a judge that a run has recognized by its weights (scoring/known_judges.py)."""
 
     has_added_checks: bool
     label: str  # in folders and legends

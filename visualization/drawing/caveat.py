@@ -6,7 +6,7 @@ import textwrap
 
 from matplotlib.figure import Figure
 
-from decentralized.utils.stored.pruning_sentences import describe_doubt
+from decentralized.storage.pruning_sentences import describe_doubt
 from decentralized.visualization.drawing import style
 
 LETTERS_AN_INCH = 13

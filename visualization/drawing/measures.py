@@ -12,9 +12,9 @@ from matplotlib.axes import Axes
 from matplotlib.axis import Axis
 from matplotlib.ticker import PercentFormatter, ScalarFormatter
 
+from decentralized.storage.folder_reader import RunFolder
+from decentralized.storage.run_result import Metric, spell_metric
 from decentralized.utils.files import PathLike
-from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.run_result import Metric, spell_metric
 from decentralized.utils.wording import format_bytes
 from decentralized.visualization.drawing.fonts import plain
 

@@ -25,9 +25,9 @@ from matplotlib.figure import Figure
 from matplotlib.patches import FancyArrowPatch
 from matplotlib.ticker import LogLocator, MaxNLocator, NullFormatter, ScalarFormatter
 
+from decentralized.storage.run_files import PathLike, write_atomically
+from decentralized.storage.schema import Graph
 from decentralized.utils.registry import INFLUENCE
-from decentralized.utils.stored.run_files import PathLike, write_atomically
-from decentralized.utils.stored.schema import Graph
 from decentralized.visualization.drawing.fonts import add_fonts, has_postscript_font, measure_text, plain
 
 Lines = list[dict[str, Any]]

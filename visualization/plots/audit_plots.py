@@ -11,14 +11,14 @@ from matplotlib.figure import Figure
 from matplotlib.lines import Line2D
 from matplotlib.ticker import MaxNLocator
 
-from decentralized.utils.registry import list_recorded_selections
-from decentralized.utils.stored.pruning_sentences import (
+from decentralized.storage.pruning_sentences import (
     describe_stage2_training,
     name_swept_method,
     name_unpruned,
     spell_method,
 )
-from decentralized.utils.stored.schema import Audit, Sweep
+from decentralized.storage.schema import Audit, Sweep
+from decentralized.utils.registry import list_recorded_selections
 from decentralized.visualization.drawing.fonts import plain
 from decentralized.visualization.drawing.measures import LOSS, Measure
 from decentralized.visualization.drawing.method_looks import style_method, style_methods

@@ -14,8 +14,8 @@ from matplotlib.axes import Axes
 from matplotlib.figure import Figure
 from matplotlib.patches import Rectangle
 
-from decentralized.utils.stored.pruning_sentences import spell_method
-from decentralized.utils.stored.run_files import PathLike
+from decentralized.storage.pruning_sentences import spell_method
+from decentralized.storage.run_files import PathLike
 from decentralized.visualization.drawing.caveat import add_caveat
 from decentralized.visualization.drawing.fonts import plain
 from decentralized.visualization.drawing.redrawing import pause_garbage_collection

@@ -12,7 +12,7 @@ import numpy as np
 from matplotlib.figure import Figure
 from matplotlib.lines import Line2D
 
-from decentralized.utils.stored.run_files import PathLike
+from decentralized.storage.run_files import PathLike
 from decentralized.visualization.drawing.caveat import add_caveat
 from decentralized.visualization.drawing.fonts import plain
 from decentralized.visualization.drawing.style import BLACK, BLUE, GREY, RED, save, styled

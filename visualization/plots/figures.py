@@ -14,11 +14,11 @@ from typing import Literal
 
 from matplotlib.figure import Figure
 
+from decentralized.storage.folder_reader import RunFolder
+from decentralized.storage.pruning_sentences import spell_method
+from decentralized.storage.run_files import PathLike, read_confusion
+from decentralized.storage.stage_folders import is_stage, seeds_of, stages_of
 from decentralized.utils.registry import PLOTS, load
-from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.pruning_sentences import spell_method
-from decentralized.utils.stored.run_files import PathLike, read_confusion
-from decentralized.utils.stored.stage_folders import is_stage, seeds_of, stages_of
 from decentralized.visualization.drawing.picture import Picture
 from decentralized.visualization.drawing.redrawing import is_up_to_date, pause_garbage_collection
 from decentralized.visualization.drawing.style import add_owner_key, save

@@ -17,10 +17,10 @@ from matplotlib.figure import Figure
 from matplotlib.lines import Line2D
 from matplotlib.patches import FancyArrowPatch
 
+from decentralized.storage.pruning_sentences import spell_method
+from decentralized.storage.schema import Graph, NodeView
+from decentralized.storage.score_files import EDGES, read_scores
 from decentralized.utils.errors import UsageError
-from decentralized.utils.stored.pruning_sentences import spell_method
-from decentralized.utils.stored.schema import Graph, NodeView
-from decentralized.utils.stored.score_files import EDGES, read_scores
 from decentralized.visualization.drawing import style
 from decentralized.visualization.drawing.caveat import add_caveat
 from decentralized.visualization.drawing.style import styled

@@ -16,7 +16,7 @@ from matplotlib.collections import PatchCollection
 from matplotlib.figure import Figure
 from matplotlib.patches import Patch, Wedge
 
-from decentralized.utils.stored.owner_results import OwnerGain, OwnerGains, Pair
+from decentralized.storage.owner_results import OwnerGain, OwnerGains, Pair
 from decentralized.visualization.drawing import style
 from decentralized.visualization.drawing.fonts import measure_text
 from decentralized.visualization.drawing.measures import Measure, metric_scale, number_axis

@@ -15,8 +15,8 @@ from matplotlib.colors import LogNorm
 from matplotlib.figure import Figure
 from matplotlib.ticker import MaxNLocator
 
-from decentralized.utils.stored.checked_json import damaged
-from decentralized.utils.stored.run_files import read_predictions
+from decentralized.storage.checked_json import damaged
+from decentralized.storage.run_files import read_predictions
 from decentralized.visualization.drawing.fonts import plain
 from decentralized.visualization.drawing.measures import Shown
 from decentralized.visualization.drawing.style import BLACK, BLUE, GREY, RED, note, save, styled

@@ -20,9 +20,9 @@ from matplotlib.lines import Line2D
 from matplotlib.patches import Patch
 from matplotlib.ticker import MaxNLocator
 
-from decentralized.utils.stored import pruning_sentences
-from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.schema import Comparison
+from decentralized.storage import pruning_sentences
+from decentralized.storage.folder_reader import RunFolder
+from decentralized.storage.schema import Comparison
 from decentralized.visualization.drawing import style
 from decentralized.visualization.drawing.measures import ACCURACY, Measure, Shown, metric_scale, read_shown
 from decentralized.visualization.drawing.method_looks import style_method

@@ -17,9 +17,9 @@ from matplotlib.axes import Axes
 from matplotlib.figure import Figure
 from matplotlib.ticker import MaxNLocator, PercentFormatter
 
+from decentralized.storage.pruning_sentences import spell_method
+from decentralized.storage.score_files import name_with_formula, read_scores, strip_digest
 from decentralized.utils.errors import UsageError
-from decentralized.utils.stored.pruning_sentences import spell_method
-from decentralized.utils.stored.score_files import name_with_formula, read_scores, strip_digest
 from decentralized.visualization.drawing.caveat import add_caveat
 from decentralized.visualization.drawing.fonts import plain
 from decentralized.visualization.drawing.style import BLACK, LONGEST_LABEL, ORANGE, RED, mark_rows, power_ticks, styled

@@ -19,12 +19,12 @@ from matplotlib.axes import Axes
 from matplotlib.figure import Figure
 from matplotlib.ticker import EngFormatter, MaxNLocator
 
+from decentralized.storage.checked_json import damaged
+from decentralized.storage.folder_reader import RunFolder
+from decentralized.storage.run_files import PathLike, read_predictions
+from decentralized.storage.stage_folders import first_stage
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.progress import say
-from decentralized.utils.stored.checked_json import damaged
-from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.run_files import PathLike, read_predictions
-from decentralized.utils.stored.stage_folders import first_stage
 from decentralized.utils.wording import count_noun
 from decentralized.visualization.drawing import measures
 from decentralized.visualization.drawing.measures import Measure, Shown

@@ -11,8 +11,8 @@ from pathlib import Path
 import numpy as np
 from matplotlib.figure import Figure
 
-from decentralized.utils.stored.run_files import PathLike
-from decentralized.utils.stored.schema import Suspect
+from decentralized.storage.run_files import PathLike
+from decentralized.storage.schema import Suspect
 from decentralized.visualization.drawing.fonts import plain
 from decentralized.visualization.drawing.style import BLACK, RED, save, styled
 from decentralized.visualization.plots.contact_sheet import painter

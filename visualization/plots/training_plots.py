@@ -12,9 +12,9 @@ from matplotlib.cm import ScalarMappable
 from matplotlib.colors import Normalize
 from matplotlib.figure import Figure
 
+from decentralized.storage.run_result import Finetuning, Result
+from decentralized.storage.schema import Graph, NetworkStage
 from decentralized.utils.errors import UsageError
-from decentralized.utils.stored.run_result import Finetuning, Result
-from decentralized.utils.stored.schema import Graph, NetworkStage
 from decentralized.visualization.drawing import style
 from decentralized.visualization.drawing.measures import (
     ACCURACY,

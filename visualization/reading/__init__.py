@@ -1,1 +1,1 @@
-"""Records of runs in the form that plots and pages need. The files themselves are read by `utils.stored`."""
+"""Records of runs in the form that plots and pages need. The files themselves are read by `storage`."""

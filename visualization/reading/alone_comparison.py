@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.owner_results import OwnerGains, describe_owners, read_gains
+from decentralized.storage.folder_reader import RunFolder
+from decentralized.storage.owner_results import OwnerGains, describe_owners, read_gains
 from decentralized.visualization.reading.own_table import OwnTable, compare_own_models, describe_own_table
 
 

@@ -10,13 +10,13 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
+from decentralized.storage.folder_reader import RunFolder
+from decentralized.storage.pruning_sentences import KEEPING_ALL, describe_kept, name_pruning, name_stage2
+from decentralized.storage.stage_folders import first_stage, is_stage, no_run, seeds_of, stages_of
+from decentralized.storage.team_stages import STAGE2_FOLDER
 from decentralized.utils.errors import UsageError
 from decentralized.utils.files import PathLike
 from decentralized.utils.registry import AUTO
-from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.pruning_sentences import KEEPING_ALL, describe_kept, name_pruning, name_stage2
-from decentralized.utils.stored.stage_folders import first_stage, is_stage, no_run, seeds_of, stages_of
-from decentralized.utils.stored.team_stages import STAGE2_FOLDER
 from decentralized.visualization.reading.run_names import name_rows, read_seeds_row
 from decentralized.visualization.reading.stage_groups import StageGroup, group_named_folders, group_stages, is_control
 

@@ -13,13 +13,13 @@ from dataclasses import dataclass
 
 import numpy as np
 
+from decentralized.storage.checked_json import damaged
+from decentralized.storage.folder_reader import RunFolder
+from decentralized.storage.owner_results import MOST_PRINTED, format_figure
+from decentralized.storage.run_files import read_own_tests, read_predictions
+from decentralized.storage.run_result import Interval, Metric
+from decentralized.storage.sentences import align_columns, shorten_name
 from decentralized.utils.statistics import FEWEST_TO_COMPARE, paired_interval
-from decentralized.utils.stored.checked_json import damaged
-from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.owner_results import MOST_PRINTED, format_figure
-from decentralized.utils.stored.run_files import read_own_tests, read_predictions
-from decentralized.utils.stored.run_result import Interval, Metric
-from decentralized.utils.stored.sentences import align_columns, shorten_name
 
 BASELINES = ("alone", "together")
 MODELS = (*BASELINES, "personal")

@@ -8,12 +8,12 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
+from decentralized.storage.folder_reader import RunFolder
+from decentralized.storage.pruning_sentences import KEEPING_ALL, format_share, name_pruning
+from decentralized.storage.stage_folders import seeds_or_stage
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.files import PathLike
 from decentralized.utils.registry import AUTO
-from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.pruning_sentences import KEEPING_ALL, format_share, name_pruning
-from decentralized.utils.stored.stage_folders import seeds_or_stage
 from decentralized.utils.user_code import is_own, short
 from decentralized.visualization.reading import varied_settings
 from decentralized.visualization.reading.run_rows import Row, number_data, read_row

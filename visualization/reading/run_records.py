@@ -13,15 +13,15 @@ from typing import Any
 
 import numpy as np
 
+from decentralized.storage.folder_reader import RunFolder
+from decentralized.storage.owner_results import OwnerGains, compare_owners
+from decentralized.storage.run_files import read_json, read_labels, read_partition
+from decentralized.storage.run_result import Result
+from decentralized.storage.schema import Audit, Comparison, Corruption, Evaluation, LabelCheck, NodeView
+from decentralized.storage.upgrade import upgrade_smoothness
 from decentralized.utils.config.conditions import asks_graph, has_flags_of
 from decentralized.utils.errors import UsageError
 from decentralized.utils.registry import SERVERS
-from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.owner_results import OwnerGains, compare_owners
-from decentralized.utils.stored.run_files import read_json, read_labels, read_partition
-from decentralized.utils.stored.run_result import Result
-from decentralized.utils.stored.schema import Audit, Comparison, Corruption, Evaluation, LabelCheck, NodeView
-from decentralized.utils.stored.upgrade import upgrade_smoothness
 from decentralized.visualization.drawing.measures import Measure, Shown, read_shown
 from decentralized.visualization.reading.alone_comparison import AloneComparison, choose_comparison
 from decentralized.visualization.reading.own_table import OwnTable

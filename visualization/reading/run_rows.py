@@ -13,16 +13,16 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
+from decentralized.storage.folder_reader import RunFolder
+from decentralized.storage.pruning_sentences import KEEPING_ALL, UNSCORED, get_selection
+from decentralized.storage.run_files import PathLike, read_json
+from decentralized.storage.run_result import Metric
+from decentralized.storage.stage_folders import seeds_of, stages_of
+from decentralized.storage.upgrade import upgrade_length, upgrade_test_corrections
 from decentralized.utils.config.conditions import name_option
 from decentralized.utils.config.pruning_flags import OF_SCORES, PruningConfig
 from decentralized.utils.errors import UsageError
 from decentralized.utils.registry import BASELINES
-from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.pruning_sentences import KEEPING_ALL, UNSCORED, get_selection
-from decentralized.utils.stored.run_files import PathLike, read_json
-from decentralized.utils.stored.run_result import Metric
-from decentralized.utils.stored.stage_folders import seeds_of, stages_of
-from decentralized.utils.stored.upgrade import upgrade_length, upgrade_test_corrections
 from decentralized.utils.user_code import parse_options
 from decentralized.visualization.drawing.measures import setting_text
 from decentralized.visualization.reading.stage_groups import group_stages, is_control

@@ -11,14 +11,14 @@ from typing import Any
 
 import numpy as np
 
+from decentralized.storage.checked_json import damaged, read_json
+from decentralized.storage.folder_reader import RunFolder
+from decentralized.storage.run_files import PathLike, read_labels, read_partition, read_sources
+from decentralized.storage.score_files import find_current_scores, is_outdated, read_scores, strip_digest
+from decentralized.storage.stage_folders import no_run, seeds_of, stages_of
 from decentralized.utils.errors import UsageError, unknown_name
 from decentralized.utils.process.shell_words import quote_word
 from decentralized.utils.registry import BASELINES, INFLUENCE, RANDOM_SCORES
-from decentralized.utils.stored.checked_json import damaged, read_json
-from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.run_files import PathLike, read_labels, read_partition, read_sources
-from decentralized.utils.stored.score_files import find_current_scores, is_outdated, read_scores, strip_digest
-from decentralized.utils.stored.stage_folders import no_run, seeds_of, stages_of
 from decentralized.utils.user_code import is_own, short
 
 

@@ -13,12 +13,12 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
+from decentralized.storage.folder_reader import RunFolder
+from decentralized.storage.pruning_sentences import is_unchanged
+from decentralized.storage.run_files import read_json
+from decentralized.storage.schema import Evaluation
+from decentralized.storage.stage_folders import is_stage, seeds_of, seeds_or_stage, stages_of
 from decentralized.utils.files import PathLike
-from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.pruning_sentences import is_unchanged
-from decentralized.utils.stored.run_files import read_json
-from decentralized.utils.stored.schema import Evaluation
-from decentralized.utils.stored.stage_folders import is_stage, seeds_of, seeds_or_stage, stages_of
 
 UNFINISHED = "unfinished"
 CONTROLS = ("random", "noprune")  # trained beside a pruning, to judge it

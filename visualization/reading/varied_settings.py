@@ -6,11 +6,11 @@ import dataclasses
 from collections import Counter
 from collections.abc import Sequence
 
+from decentralized.storage.origin_names import COMPUTED, GIVEN
 from decentralized.utils.args import Config
 from decentralized.utils.config.conditions import without_effect
 from decentralized.utils.config.defaults import find_default
 from decentralized.utils.errors import UsageError
-from decentralized.utils.stored.origin_names import COMPUTED, GIVEN
 from decentralized.visualization.drawing.measures import setting_text
 from decentralized.visualization.reading.run_rows import MACHINE, OWN_FILES, Row, differing, number_data
 

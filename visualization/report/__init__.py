@@ -7,10 +7,10 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from decentralized.storage.folder_reader import RunFolder
+from decentralized.storage.stage_folders import no_run, seeds_of, stages_of
 from decentralized.utils.files import PathLike
 from decentralized.utils.registry import PAGES, load
-from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.stage_folders import no_run, seeds_of, stages_of
 
 if TYPE_CHECKING:
     from decentralized.visualization.report.html_page import Report

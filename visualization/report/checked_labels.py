@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any
 
-from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.schema import LabelCheck, LabelReview, SampleCounts, Tally
+from decentralized.storage.folder_reader import RunFolder
+from decentralized.storage.schema import LabelCheck, LabelReview, SampleCounts, Tally
 from decentralized.visualization.report.html_page import Cell, Commands, Picture, Review, Table, Text, number
 
 NEXT_STEP = "Then add this to the command that trained the run (with another run name, if it has one):"

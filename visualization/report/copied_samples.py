@@ -6,9 +6,9 @@ import csv
 import io
 from typing import Any
 
+from decentralized.storage.folder_reader import RunFolder
 from decentralized.utils.errors import UsageError
 from decentralized.utils.files import protect_cell, read_bytes
-from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.wording import count_noun
 from decentralized.visualization.drawing.picture import Picture
 from decentralized.visualization.report.html_page import Cell, Table, Text, number

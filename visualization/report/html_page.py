@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import quote
 
-from decentralized.utils.stored.run_files import PathLike, strict_json, write_atomically
+from decentralized.storage.run_files import PathLike, strict_json, write_atomically
 from decentralized.visualization.drawing.picture import Picture
 
 MOST_BYTES = 2_900_000  # of a whole report, in characters; browsers on phones take that

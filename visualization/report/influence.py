@@ -8,8 +8,8 @@ from typing import Any
 
 import numpy as np
 
-from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.pruning_sentences import (
+from decentralized.storage.folder_reader import RunFolder
+from decentralized.storage.pruning_sentences import (
     REFITS,
     has_too_few_seeds,
     list_sweep_notes,
@@ -17,11 +17,11 @@ from decentralized.utils.stored.pruning_sentences import (
     name_swept_method,
     spell_method,
 )
-from decentralized.utils.stored.run_files import read_json
-from decentralized.utils.stored.schema import Cause, Explanation
-from decentralized.utils.stored.score_files import name_with_formula
-from decentralized.utils.stored.score_sentences import describe_ceiling, describe_explainer
-from decentralized.utils.stored.upgrade import upgrade_explanations
+from decentralized.storage.run_files import read_json
+from decentralized.storage.schema import Cause, Explanation
+from decentralized.storage.score_files import name_with_formula
+from decentralized.storage.score_sentences import describe_ceiling, describe_explainer
+from decentralized.storage.upgrade import upgrade_explanations
 from decentralized.visualization.drawing.measures import Measure
 from decentralized.visualization.plots.pruning_plots import name_baselines, prunings
 from decentralized.visualization.reading.run_records import Records

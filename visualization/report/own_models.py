@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 
-from decentralized.utils.stored.owner_results import format_figure
+from decentralized.storage.owner_results import format_figure
 from decentralized.visualization.reading import own_table
 from decentralized.visualization.reading.alone_comparison import AloneComparison
 from decentralized.visualization.reading.own_table import OwnRow, OwnTable

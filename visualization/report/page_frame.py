@@ -5,9 +5,9 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Any
 
+from decentralized.storage.folder_reader import RunFolder
 from decentralized.utils.process.shell_words import quote_word
 from decentralized.utils.registry import SECTIONS, load
-from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.visualization.drawing.measures import setting_text
 from decentralized.visualization.reading.run_records import read_optional
 from decentralized.visualization.report.html_page import Commands, Picture, Report, Section, Table, Text

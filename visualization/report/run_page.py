@@ -7,10 +7,10 @@ from typing import Any
 
 import numpy as np
 
+from decentralized.storage import sentences
+from decentralized.storage.run_files import read_json
+from decentralized.storage.upgrade import upgrade_derivative
 from decentralized.utils.process.shell_words import quote_word
-from decentralized.utils.stored import sentences
-from decentralized.utils.stored.run_files import read_json
-from decentralized.utils.stored.upgrade import upgrade_derivative
 from decentralized.utils.user_code import is_own
 from decentralized.visualization.plots.figures import find_pictures
 from decentralized.visualization.plots.several_runs import load_final

@@ -10,14 +10,14 @@ from pathlib import Path
 
 import numpy as np
 
+from decentralized.storage.folder_reader import RunFolder
+from decentralized.storage.owner_results import read_gains
+from decentralized.storage.pruning_sentences import KEEPING_ALL, describe_kept, name_pruning, spell_method
+from decentralized.storage.run_files import read_json
+from decentralized.storage.stage_folders import first_stage
 from decentralized.utils.process.shell_words import quote_word
 from decentralized.utils.registry import AUTO
 from decentralized.utils.statistics import mean_interval, share_interval
-from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.owner_results import read_gains
-from decentralized.utils.stored.pruning_sentences import KEEPING_ALL, describe_kept, name_pruning, spell_method
-from decentralized.utils.stored.run_files import read_json
-from decentralized.utils.stored.stage_folders import first_stage
 from decentralized.visualization.drawing.measures import Measure
 from decentralized.visualization.plots.figures import find_pictures
 from decentralized.visualization.plots.several_runs import common_measures

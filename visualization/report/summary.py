@@ -13,22 +13,16 @@ from typing import Any
 
 import numpy as np
 
+from decentralized.storage import pruning_sentences, score_sentences, sentences
+from decentralized.storage.checked_json import read_json
+from decentralized.storage.folder_reader import RunFolder
+from decentralized.storage.later_model import locate_new_model
+from decentralized.storage.owner_results import OwnerGains, describe_gain
+from decentralized.storage.run_result import Commonest, spell_metric
+from decentralized.storage.score_files import EDGES, describe_weights, find_current_scores, is_outdated, read_scores
+from decentralized.storage.stopwatch import WHOLE, add_times, describe_shares, format_seconds, read_times
 from decentralized.utils.process.shell_words import join_words
 from decentralized.utils.registry import RANDOM_SCORES, get_reader_name, get_selection_entry, is_table_data
-from decentralized.utils.stored import pruning_sentences, score_sentences, sentences
-from decentralized.utils.stored.checked_json import read_json
-from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.later_model import locate_new_model
-from decentralized.utils.stored.owner_results import OwnerGains, describe_gain
-from decentralized.utils.stored.run_result import Commonest, spell_metric
-from decentralized.utils.stored.score_files import (
-    EDGES,
-    describe_weights,
-    find_current_scores,
-    is_outdated,
-    read_scores,
-)
-from decentralized.utils.stored.stopwatch import WHOLE, add_times, describe_shares, format_seconds, read_times
 from decentralized.utils.user_code import is_own
 from decentralized.utils.wording import count_noun
 from decentralized.visualization.drawing.measures import Measure, bytes_text

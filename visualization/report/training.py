@@ -7,8 +7,8 @@ from __future__ import annotations
 
 import numpy as np
 
-from decentralized.utils.stored.owner_results import OwnerGains, format_figure
-from decentralized.utils.stored.run_result import spell_metric
+from decentralized.storage.owner_results import OwnerGains, format_figure
+from decentralized.storage.run_result import spell_metric
 from decentralized.visualization.drawing.measures import bytes_text, setting_text
 from decentralized.visualization.drawing.style import series
 from decentralized.visualization.plots.class_plots import MOST_NAMED_CLASSES

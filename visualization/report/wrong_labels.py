@@ -6,9 +6,9 @@ from collections.abc import Mapping, Sequence
 
 import numpy as np
 
+from decentralized.storage.pruning_sentences import spell_method
+from decentralized.storage.score_files import read_scores, strip_digest
 from decentralized.utils.statistics import measure_detection, share_interval
-from decentralized.utils.stored.pruning_sentences import spell_method
-from decentralized.utils.stored.score_files import read_scores, strip_digest
 from decentralized.visualization.reading.run_records import Records
 from decentralized.visualization.reading.sample_scores import find_scores
 from decentralized.visualization.report.html_page import Cell, Table, Text, number

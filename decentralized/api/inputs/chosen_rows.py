@@ -12,9 +12,9 @@ import pandas as pd
 from decentralized.api.inputs.user_data import GivenData
 from decentralized.data.corrections.sample_lists import stamp_data
 from decentralized.data.dataset_loader import Dataset
+from decentralized.storage.run_files import write_atomically
 from decentralized.utils.digest import digest_json
 from decentralized.utils.errors import UsageError
-from decentralized.utils.stored.run_files import write_atomically
 
 
 def is_choice(value: Any) -> bool:

@@ -8,10 +8,10 @@ import pandas as pd
 import pytest
 import torch
 
+from decentralized.labels.returned.given_back import choose_uncertain_samples, draw_random_samples
 from decentralized.main_pruned import main as prune
 from decentralized.peers.agreement.own_samples import read_own_table
 from decentralized.training.core.data_split import load_data
-from decentralized.training.labels.returned.given_back import choose_uncertain_samples, draw_random_samples
 from decentralized.utils.args import Config
 from decentralized.utils.config.parser import parse
 from tests.data.checked.cheap_tables import FLAGS, find_rows, read_csv

@@ -16,10 +16,10 @@ from decentralized.data.readers.feature_table import table
 from decentralized.data.readers.image_folders import imagefolder
 from decentralized.data.readers.text_dataset import text
 from decentralized.data.tasks.multilabel import UNKNOWN, Multilabel
+from decentralized.storage.run_files import read_summary
 from decentralized.training import predict
 from decentralized.training.measuring.simple_models import predict_findings
 from decentralized.utils.errors import UsageError
-from decentralized.utils.stored.run_files import read_summary
 
 COLOURS = ["blue", "green", "red"]
 

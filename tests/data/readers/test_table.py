@@ -15,9 +15,9 @@ from decentralized.data.core.arrays import ReadOptions
 from decentralized.data.dataset_loader import load_dataset
 from decentralized.data.labelling.label_columns import normalize_labels
 from decentralized.data.readers.feature_table import table
+from decentralized.storage.run_files import read_summary
 from decentralized.training import predict
 from decentralized.utils.errors import UsageError
-from decentralized.utils.stored.run_files import read_summary
 from tests.command import refused
 
 

@@ -23,19 +23,19 @@ from decentralized.data.readers.tokens import Tokenizer, rules_of
 from decentralized.data.tasks.language import NOTHING, Language
 from decentralized.networks import load_model
 from decentralized.networks.weight_files import copy_weights
+from decentralized.scoring.explain import explain
+from decentralized.scoring.stage1 import open_stage1
+from decentralized.storage.score_sentences import describe_explanations
 from decentralized.training import predict
 from decentralized.training.measuring.observers import Observer
 from decentralized.training.prediction.trained_model import open_model
 from decentralized.training.remote.job_files import Recipe, parse_recipe
-from decentralized.training.scoring.explain import explain
-from decentralized.training.scoring.stage1 import open_stage1
 from decentralized.training.setup.build import build
 from decentralized.training.trainer import train
 from decentralized.utils.config.parser import parse
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.errors import UsageError
 from decentralized.utils.registry import DATASETS, NETWORKS
-from decentralized.utils.stored.score_sentences import describe_explanations
 from decentralized.visualization import samples
 from tests.command import load, refused
 

@@ -16,7 +16,7 @@ from decentralized.peers.private import private_pool
 from decentralized.peers.private.accounting import find_epsilon
 from decentralized.peers.private.noisy_rounds import Schedule, Shard, train_layer
 from decentralized.peers.private.private_pool import OwnerPool, Persons, SimulatedPool
-from decentralized.utils.stored.formats import FORMAT
+from decentralized.storage.formats import FORMAT
 
 PROMISED = 3
 OWNERS = 4

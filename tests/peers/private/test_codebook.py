@@ -10,8 +10,8 @@ import pytest
 
 from decentralized.peers.private.codebook import Codebook, CodedColumn, check_codebook, read_codebook
 from decentralized.peers.private.codebook_draft import draft_codebook, round_range
+from decentralized.storage.checked_json import Record
 from decentralized.utils.errors import UsageError
-from decentralized.utils.stored.checked_json import Record
 
 FILE = """column,kind,low,high,values,notation,unit,missing
 patient,group,,,,,,

@@ -12,8 +12,8 @@ import pytest
 
 from decentralized.peers.exchange.post import AGREE
 from decentralized.peers.pruning.pruning_request import Pruning
-from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.run_files import read_partition
+from decentralized.storage.folder_reader import RunFolder
+from decentralized.storage.run_files import read_partition
 from tests.command import load
 from tests.peers.pruning.test_team_pruning import FLAGS, ask, make_animals, train_team
 

@@ -8,7 +8,7 @@ from decentralized import main_pruned
 from decentralized.peers.owner_pruning import prune_together, publish_pruning
 from decentralized.peers.page import describe_result
 from decentralized.peers.pruning.pruning_request import Pruning
-from decentralized.utils.stored.pruning_sentences import NO_VERDICT, PICKED, STILL_IN_WEIGHTS
+from decentralized.storage.pruning_sentences import NO_VERDICT, PICKED, STILL_IN_WEIGHTS
 from tests.command import load
 from tests.peers.pruning.test_team_pruning import make_animals
 from tests.peers.teams import SmallTeam

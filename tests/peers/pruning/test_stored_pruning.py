@@ -8,8 +8,8 @@ import pytest
 import decentralized as dl
 from decentralized.peers.owner_pruning import prune_together, publish_pruning
 from decentralized.peers.pruning.pruning_request import Pruning
+from decentralized.storage.later_model import list_later_models
 from decentralized.training.prediction.trained_model import open_model
-from decentralized.utils.stored.later_model import list_later_models
 from decentralized.visualization.report import write_report
 from tests import ROOT
 from tests.command import load

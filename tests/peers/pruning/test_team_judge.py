@@ -11,6 +11,9 @@ import torch
 from PIL import Image
 
 import decentralized as dl
+from decentralized.labels import similar_images
+from decentralized.labels.model_outputs import solve_leaving_out
+from decentralized.labels.pretrained_judge import replace_inputs
 from decentralized.peers import disclosure, owner_pruning
 from decentralized.peers.__main__ import main
 from decentralized.peers.exchange.pools import TeamRefusal
@@ -18,22 +21,19 @@ from decentralized.peers.exchange.post import TURN
 from decentralized.peers.owner_pruning import STAGE2, prune_together, publish_pruning
 from decentralized.peers.pruning import pruned_training, team_judge
 from decentralized.peers.pruning.pruning_request import read_pruning
+from decentralized.scoring import known_judges
+from decentralized.storage.folder_reader import RunFolder
+from decentralized.storage.pruning_sentences import EQUAL_STEPS
+from decentralized.storage.run_files import read_labels
 from decentralized.training.core import frozen_features
-from decentralized.training.labels import similar_images
-from decentralized.training.labels.model_outputs import solve_leaving_out
-from decentralized.training.labels.pretrained_judge import replace_inputs
 from decentralized.training.protocols.ridge import Sums, solve_ridge
-from decentralized.training.storage import known_judges
 from decentralized.utils.errors import UsageError
-from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.pruning_sentences import EQUAL_STEPS
-from decentralized.utils.stored.run_files import read_labels
 from decentralized.visualization.report import write_report
 from tests.command import load, refused
+from tests.labels.made_up_judge import CLASSES, count_wrong_labels, use_made_up_judge
 from tests.networks.test_published_networks import publish
 from tests.peers.pruning.test_team_pruning import FLAGS, copy_team, make_animals, train_team
 from tests.peers.teams import Killed, SmallTeam
-from tests.training.labels.made_up_judge import CLASSES, count_wrong_labels, use_made_up_judge
 
 pytestmark = pytest.mark.filterwarnings("ignore:scores of 'if' may be", "ignore:the model always gives the same")
 JUDGE = "hf:/secret/made-up"

@@ -28,13 +28,13 @@ from decentralized.peers.pruning.pruning_request import Pruning
 from decentralized.peers.pruning.validation_folds import Validation, deal_own_samples
 from decentralized.pruning.rules import triage
 from decentralized.pruning.rules.stored_harm import examine_run
+from decentralized.scoring.recorded_run import RecordedRun
+from decentralized.storage.folder_reader import RunFolder
+from decentralized.storage.pruning_sentences import REWEIGHTED
+from decentralized.storage.run_files import read_partition
 from decentralized.training.prediction.trained_model import open_model
-from decentralized.training.scoring.recorded_run import RecordedRun
 from decentralized.utils.errors import UsageError
 from decentralized.utils.statistics import paired_interval
-from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.pruning_sentences import REWEIGHTED
-from decentralized.utils.stored.run_files import read_partition
 from decentralized.visualization import runs
 from decentralized.visualization.report import write_report
 from tests.command import load, read_files, refused

@@ -6,7 +6,7 @@ import shutil
 import pytest
 
 import decentralized as dl
-from decentralized.utils.stored.folder_reader import RunFolder
+from decentralized.storage.folder_reader import RunFolder
 from decentralized.visualization import plot_command
 from decentralized.visualization.plot_utils import draw_stage_losses
 from decentralized.visualization.reading.run_rows import find_runs

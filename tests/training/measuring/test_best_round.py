@@ -8,9 +8,9 @@ import numpy as np
 import pytest
 
 from decentralized import main
+from decentralized.storage.score_files import read_scores
 from decentralized.training.measuring import final_result as training_result
 from decentralized.training.storage import checkpoint
-from decentralized.utils.stored.score_files import read_scores
 from tests.command import Killed, arguments, kill_in_round, metrics, prune, refused, same_tensors, summary, train
 from tests.training.storage.test_resume import truncate
 

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from decentralized import main
-from decentralized.utils.stored.run_files import read_json
+from decentralized.storage.run_files import read_json
 
 WORDS = "--model mlp --num_workers 3 --max_train 300 --epochs 2 --quiet --no-plots".split()
 

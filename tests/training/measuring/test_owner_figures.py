@@ -13,13 +13,13 @@ from sklearn.metrics import roc_auc_score
 
 import decentralized as dl
 from decentralized import main, main_pruned
+from decentralized.storage.owner_results import compare_owners, describe_owners
+from decentralized.storage.run_files import read_summary
+from decentralized.storage.run_result import Result
 from decentralized.training.core.data_split import load_data
 from decentralized.training.prediction.trained_model import open_model
 from decentralized.utils.args import Config
 from decentralized.utils.config.parser import parse
-from decentralized.utils.stored.owner_results import compare_owners, describe_owners
-from decentralized.utils.stored.run_files import read_summary
-from decentralized.utils.stored.run_result import Result
 from decentralized.visualization import samples
 from decentralized.visualization.plots.explanations import draw_explanations
 from decentralized.visualization.report import write_report

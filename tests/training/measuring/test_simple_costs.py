@@ -12,14 +12,14 @@ import decentralized as dl
 from decentralized import main, main_pruned
 from decentralized.data.tasks.classification import Classification
 from decentralized.data.tasks.multilabel import Multilabel
+from decentralized.storage.folder_reader import RunFolder
+from decentralized.storage.run_files import read_summary
+from decentralized.storage.run_result import Metric, Result
+from decentralized.storage.sentences import compare_forecasts
+from decentralized.storage.stopwatch import read_times
 from decentralized.training.measuring import simple_costs, simple_models
 from decentralized.training.measuring.simple_models import Variant, choose_affordable_models, list_variants
 from decentralized.training.runner import summarize_seeds
-from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.run_files import read_summary
-from decentralized.utils.stored.run_result import Metric, Result
-from decentralized.utils.stored.sentences import compare_forecasts
-from decentralized.utils.stored.stopwatch import read_times
 from decentralized.visualization.report import write_report
 from tests.command import load
 from tests.peers.private.private_teams import make_table_team

@@ -11,10 +11,10 @@ import decentralized as dl
 from decentralized import main
 from decentralized.data.dataset_loader import load_dataset
 from decentralized.data.tasks.classification import Classification
+from decentralized.storage.run_result import Metric, Result
+from decentralized.storage.sentences import compare_forecasts
 from decentralized.training.measuring.final_result import measure_lead
 from decentralized.training.measuring.simple_models import predict_by_simple_models
-from decentralized.utils.stored.run_result import Metric, Result
-from decentralized.utils.stored.sentences import compare_forecasts
 from tests import ROOT
 
 

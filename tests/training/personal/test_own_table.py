@@ -11,18 +11,12 @@ from sklearn.metrics import log_loss
 import decentralized as dl
 from decentralized import main
 from decentralized.peers.page import compare_with_alone, describe_result
+from decentralized.storage.folder_reader import RunFolder
+from decentralized.storage.run_files import read_own_tests, read_partition, read_summary, write_json, write_own_tests
+from decentralized.storage.run_result import Metric, Result
 from decentralized.training import train_alone
 from decentralized.utils.errors import UsageError
 from decentralized.utils.statistics import paired_interval
-from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.run_files import (
-    read_own_tests,
-    read_partition,
-    read_summary,
-    write_json,
-    write_own_tests,
-)
-from decentralized.utils.stored.run_result import Metric, Result
 from decentralized.visualization.reading.own_table import (
     advise_owner,
     choose_alone_model,

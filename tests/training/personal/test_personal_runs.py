@@ -15,6 +15,7 @@ import decentralized as dl
 from decentralized import main
 from decentralized.benchmarks.learning import personal_layers, personal_models
 from decentralized.peers.simulation import write_simulation
+from decentralized.storage.folder_reader import RunFolder
 from decentralized.training import export, predict
 from decentralized.training.exporting.onnx_file import open_session
 from decentralized.training.personal.owner_fit import compute_personal_outputs, fit_personal_model
@@ -22,7 +23,6 @@ from decentralized.training.personal.owners import list_owners
 from decentralized.training.protocols import load_protocol
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.command import restore_settings
-from decentralized.utils.stored.folder_reader import RunFolder
 from tests.api.small_data import QUICK, TINY, make_reviews
 from tests.gpu import stand_in
 from tests.own_process import in_own_process

@@ -11,10 +11,10 @@ from decentralized import main
 from decentralized.data.core.arrays import ReadOptions
 from decentralized.data.dataset_loader import load_dataset
 from decentralized.data.readers.time_series.windows import timeseries
+from decentralized.storage.run_result import Metric, Result
+from decentralized.storage.sentences import compare_forecasts
 from decentralized.training import predict
 from decentralized.training.measuring.simple_models import linear_regression, predict_by_simple_forecasts
-from decentralized.utils.stored.run_result import Metric, Result
-from decentralized.utils.stored.sentences import compare_forecasts
 from tests.command import load
 
 DAYS = pd.bdate_range("2003-01-01", periods=120)

@@ -13,8 +13,8 @@ from torch.utils._python_dispatch import TorchDispatchMode
 from torch.utils._pytree import tree_leaves
 
 from decentralized import main
+from decentralized.scoring.retrain import count_replica_bytes
 from decentralized.training.protocols import load_protocol
-from decentralized.training.scoring.retrain import count_replica_bytes
 from decentralized.training.setup.memory_check import check_memory
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process import command, machine

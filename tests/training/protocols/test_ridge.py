@@ -12,13 +12,13 @@ from torch.testing._internal.distributed.fake_pg import FakeStore
 
 import decentralized as dl
 from decentralized import main, main_pruned
+from decentralized.storage.run_files import read_json, read_summary
 from decentralized.training.protocols import load_protocol
 from decentralized.training.protocols.ridge import Sums, solve_ridge
 from decentralized.training.protocols.ridge_penalty import PENALTIES
 from decentralized.training.setup.build import build
 from decentralized.utils.args import Config
 from decentralized.utils.errors import UsageError
-from decentralized.utils.stored.run_files import read_json, read_summary
 from tests.command import refused
 
 CONFIG = Config(

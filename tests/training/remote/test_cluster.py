@@ -217,8 +217,8 @@ def test_no_cluster_there(tmp_path, capsys):
 def test_a_machine_with_other_data_is_refused(tmp_path):
     import dataclasses
 
+    from decentralized.scoring.stage1 import open_stage1
     from decentralized.training.remote.job_files import Recipe, done
-    from decentralized.training.scoring.stage1 import open_stage1
 
     prune(tmp_path, "--stage", "1")
     config = parse(PruningConfig, arguments(tmp_path), "")

@@ -15,16 +15,16 @@ import torch
 from hypothesis import given, strategies as st
 
 from decentralized import main_pruned
+from decentralized.scoring.retrain import mask_samples
+from decentralized.storage.run_files import write_json
 from decentralized.training import grid, job
 from decentralized.training.core.prepared_job import Execution
 from decentralized.training.remote.job_files import Recipe, hand_out, parse_recipe, recipes_in, result_path
-from decentralized.training.scoring.retrain import mask_samples
 from decentralized.training.setup.build import build
 from decentralized.utils.args import Config
 from decentralized.utils.digest import digest_json
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.pending_results import AWAITS, ResultsMissing, run_each
-from decentralized.utils.stored.run_files import write_json
 from decentralized.valuation import __main__ as room
 from tests import ROOT
 from tests.command import arguments, load, refused

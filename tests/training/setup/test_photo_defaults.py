@@ -8,12 +8,12 @@ from PIL import Image
 
 import decentralized as dl
 from decentralized import main, main_pruned
+from decentralized.storage.folder_reader import RunFolder
 from decentralized.utils.args import Config
 from decentralized.utils.config import defaults
 from decentralized.utils.config.augmentation import resolve_augmentation
 from decentralized.utils.config.parser import parse
 from decentralized.utils.config.pruning_flags import PruningConfig
-from decentralized.utils.stored.folder_reader import RunFolder
 from tests.command import load, same_tensors
 from tests.small_networks import shrink_networks
 

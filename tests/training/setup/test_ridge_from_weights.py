@@ -4,7 +4,7 @@ import pytest
 import safetensors.torch
 
 import decentralized as dl
-from decentralized.utils.stored.folder_reader import RunFolder
+from decentralized.storage.folder_reader import RunFolder
 from tests.command import train
 
 pytestmark = pytest.mark.slow

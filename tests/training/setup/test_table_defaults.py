@@ -10,6 +10,7 @@ from decentralized.benchmarks.learning import table_defaults
 from decentralized.data.core.transforms import standardize
 from decentralized.data.tasks.regression import Regression
 from decentralized.data.tasks.task import task_of
+from decentralized.storage.run_files import read_json
 from decentralized.training.core.data_split import resolve_workers
 from decentralized.training.setup.build import build
 from decentralized.training.storage.run_folder import name_run
@@ -17,7 +18,6 @@ from decentralized.utils.args import Config
 from decentralized.utils.config.defaults import choose_defaults, choose_table_epochs
 from decentralized.utils.config.parser import parse
 from decentralized.utils.config.pruning_flags import PruningConfig
-from decentralized.utils.stored.run_files import read_json
 from tests import ROOT
 
 OLD_MODEL = ROOT / "tests" / "released" / "5cf48c2" / "table" / "stage1" / "model.safetensors"

@@ -164,7 +164,7 @@ def test_delete_does_not_depend_on_the_files_that_are_there(tmp_path):
 
 
 def _scores(run: Path) -> np.ndarray:
-    from decentralized.utils.stored.score_files import read_scores
+    from decentralized.storage.score_files import read_scores
 
     return read_scores(run / "influence" / "delete.zarr")["scores"]
 
@@ -300,7 +300,7 @@ def test_sweeps_and_audits_of_several_seeds_are_summed_up(tmp_path, capsys):
 @pytest.mark.slow
 def test_an_interrupted_audit_goes_on(tmp_path, monkeypatch):
     """Every finished retraining is kept."""
-    from decentralized.training.scoring import audit
+    from decentralized.scoring import audit
 
     words = ("--engine", "threads", "--threads", "1", "--audit", "--audit_groups", "6", "--methods", "random",
              "--memory_gb", "1e-9")  # fmt: skip
@@ -354,7 +354,7 @@ def test_an_audit_of_tiny_shards(tmp_path):
 
 @pytest.mark.slow
 def test_dropping_samples_that_count_for_nothing_is_said(tmp_path, capsys, finished_run):
-    from decentralized.utils.stored.run_files import read_partition
+    from decentralized.storage.run_files import read_partition
 
     held = np.concatenate(read_partition(finished_run / "stage1"))
     ids = tmp_path / "ids.txt"

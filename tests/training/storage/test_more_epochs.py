@@ -10,11 +10,11 @@ import numpy as np
 import pytest
 
 from decentralized import main, main_pruned
+from decentralized.storage.run_files import read_json
+from decentralized.storage.score_files import read_scores
 from decentralized.training.storage import more_epochs
 from decentralized.utils.errors import UsageError
 from decentralized.utils.scheduler import learning_rate
-from decentralized.utils.stored.run_files import read_json
-from decentralized.utils.stored.score_files import read_scores
 from tests import command
 from tests.command import arguments, metrics, prune, refused, same_tensors, summary, train
 

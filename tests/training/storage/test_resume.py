@@ -14,11 +14,11 @@ import numpy as np
 import pytest
 
 from decentralized import main, main_pruned
+from decentralized.storage import tensor_files
+from decentralized.storage.score_files import read_scores
 from decentralized.training import protocols, trainer
 from decentralized.training.measuring import final_result as training_result
 from decentralized.training.storage import checkpoint
-from decentralized.utils.stored import tensor_files
-from decentralized.utils.stored.score_files import read_scores
 from tests import ROOT, command
 from tests.command import (
     LONGER,

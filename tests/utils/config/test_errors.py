@@ -296,9 +296,9 @@ def test_a_path_that_is_not_utf8_can_be_printed(command, tmp_path, monkeypatch, 
     stage1 = SimpleNamespace(folder=Path("caf\udce9", "run"), config=PruningConfig(audit=True, plots=False))
     monkeypatch.chdir(tmp_path)
     monkeypatch.setattr("decentralized.training.runner.train_seeds", lambda _: (done, []))
-    monkeypatch.setattr("decentralized.training.scoring.stage1.open_stage1", lambda *_, **__: stage1)
+    monkeypatch.setattr("decentralized.scoring.stage1.open_stage1", lambda *_, **__: stage1)
     monkeypatch.setattr("decentralized.pruning.jobs.inspections.inspect_stage1", lambda _: {})
-    monkeypatch.setattr("decentralized.training.scoring.audit.print_flipped_labels", lambda _: {})
+    monkeypatch.setattr("decentralized.scoring.audit.print_flipped_labels", lambda _: {})
     flags = ["--audit"] if command == "main_pruned" else []
     monkeypatch.setattr(sys, "argv", arguments(Path("caf\udce9"), *flags))
     sys.argv.insert(0, command)

@@ -8,7 +8,7 @@ import pytest
 
 import decentralized as dl
 from decentralized import main_pruned
-from decentralized.training.scoring.score_cache import read_sound_scores
+from decentralized.scoring.score_cache import read_sound_scores
 from decentralized.utils.process import packages
 from decentralized.utils.process.command import command
 from tests.command import arguments, refused, train

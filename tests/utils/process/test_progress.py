@@ -12,6 +12,7 @@ import torch
 from hypothesis import given, strategies as st
 
 from decentralized import main, main_pruned
+from decentralized.scoring import score_cache
 from decentralized.training.measuring.evaluation_plan import (
     FEWEST_TIMES,
     LEAST_SAMPLES,
@@ -22,7 +23,6 @@ from decentralized.training.measuring.evaluation_plan import (
     SHORT_PRODUCTS,
     plan_evaluations,
 )
-from decentralized.training.scoring import score_cache
 from decentralized.utils.process import progress
 from decentralized.utils.process.command import command as as_command
 from decentralized.utils.process.progress import bar, within
@@ -220,7 +220,7 @@ def test_the_bar_of_cascade_ends_where_it_says(tmp_path, monkeypatch, memory, sn
 
     monkeypatch.setattr(score_cache, "bar", lambda total, *_: Counted(total))
     if not snapshots:
-        monkeypatch.setattr("decentralized.training.scoring.stage1.has_room_for_states", lambda *_: False)
+        monkeypatch.setattr("decentralized.scoring.stage1.has_room_for_states", lambda *_: False)
     for method in ("cascade", "dice", "delete", "if", "random"):
         flags = "--memory_gb", memory, "--no-control", "--epochs", "4", "--selection", "top"
         prune(tmp_path, "--pruning_algorithm", method, *flags)

@@ -3,8 +3,8 @@
 import shlex
 from types import SimpleNamespace
 
+from decentralized.storage.sentences import describe_old_report
 from decentralized.utils.process import shell_words
-from decentralized.utils.stored.sentences import describe_old_report
 
 ON_WINDOWS = {
     r"C:\results\Größe_0.8": r"C:\results\Größe_0.8",

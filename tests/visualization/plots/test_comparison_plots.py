@@ -6,7 +6,7 @@ import numpy as np
 import pytest
 from matplotlib.image import imread
 
-from decentralized.utils.stored.run_files import UsageError, read_metrics, write_json, write_predictions
+from decentralized.storage.run_files import UsageError, read_metrics, write_json, write_predictions
 from decentralized.visualization import plot_command
 from decentralized.visualization.drawing.paper_figure import fit_figure
 from decentralized.visualization.drawing.style import BLUE, GREY, RED
@@ -28,7 +28,7 @@ def make_stage(path, right: int, seed: int = 0):
 
 
 def record(algorithm="if", ratio=0.8, control="stage2_random_0.8", **changes):
-    """A comparison as training/scoring/comparison.py writes it; accuracies are those of ``folder``."""
+    """A comparison as scoring/comparison.py writes it; accuracies are those of ``folder``."""
     return {
         "algorithm": algorithm, "ratio": ratio, "seed": 0,
         "runs": {"stage1": ["stage1"], "stage2": [f"stage2_{algorithm}_{ratio:g}"], "control": control and [control]},

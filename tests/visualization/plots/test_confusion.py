@@ -5,7 +5,7 @@ from __future__ import annotations
 import numpy as np
 import pytest
 
-from decentralized.utils.stored.run_files import read_confusion, write_confusion
+from decentralized.storage.run_files import read_confusion, write_confusion
 from decentralized.visualization.plots.class_plots import draw_confusion
 from tests.visualization.plots.test_plots import assert_legible
 

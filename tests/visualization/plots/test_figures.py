@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from matplotlib.figure import Figure
 
-from decentralized.utils.stored.run_files import read_json, write_json
+from decentralized.storage.run_files import read_json, write_json
 from decentralized.visualization.drawing.style import save
 from decentralized.visualization.plots import figures
 from decentralized.visualization.plots.figures import FIGURES, Plot, plot_folder, plot_run

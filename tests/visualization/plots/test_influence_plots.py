@@ -18,11 +18,11 @@ from matplotlib.patches import FancyArrowPatch, Rectangle, StepPatch
 from matplotlib.text import Text
 
 from decentralized.communication.topology import build_topology
-from decentralized.utils.stored.checked_json import Record
-from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.run_files import UsageError, write_json
-from decentralized.utils.stored.schema import convert_sweep
-from decentralized.utils.stored.score_files import write_scores
+from decentralized.storage.checked_json import Record
+from decentralized.storage.folder_reader import RunFolder
+from decentralized.storage.run_files import UsageError, write_json
+from decentralized.storage.schema import convert_sweep
+from decentralized.storage.score_files import write_scores
 from decentralized.visualization.drawing.style import RED
 from decentralized.visualization.plots.audit_plots import draw_audit, draw_sweep
 from decentralized.visualization.plots.contact_sheet import draw_contact_sheet, plot_contact_sheet

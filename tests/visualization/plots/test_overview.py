@@ -6,7 +6,7 @@ import numpy as np
 import pytest
 
 from decentralized import main
-from decentralized.utils.stored.run_files import read_json, read_summary
+from decentralized.storage.run_files import read_json, read_summary
 from decentralized.visualization.plots.figures import draw_figures
 from decentralized.visualization.reading.run_records import Records
 

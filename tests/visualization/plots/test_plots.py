@@ -17,8 +17,8 @@ from matplotlib.text import Text
 from scipy import stats
 
 from decentralized.communication.topology import build_topology
-from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.run_files import (
+from decentralized.storage.folder_reader import RunFolder
+from decentralized.storage.run_files import (
     MetricsLog,
     read_metrics,
     write_confusion,
@@ -27,7 +27,7 @@ from decentralized.utils.stored.run_files import (
     write_partition,
     write_predictions,
 )
-from decentralized.utils.stored.run_result import Metric, Result
+from decentralized.storage.run_result import Metric, Result
 from decentralized.visualization.drawing.fonts import plain
 from decentralized.visualization.drawing.measures import LOSS
 from decentralized.visualization.drawing.style import style

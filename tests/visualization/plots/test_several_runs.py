@@ -5,7 +5,7 @@ from __future__ import annotations
 import numpy as np
 import pytest
 
-from decentralized.utils.stored.run_files import UsageError
+from decentralized.storage.run_files import UsageError
 from decentralized.visualization.plots.several_runs import Final, draw_compare, draw_runs_of_seeds, draw_seeds
 from tests.visualization.plots.test_plots import NONE, assert_legible, compare, metrics_line
 

@@ -9,9 +9,8 @@ from matplotlib.image import imread
 from decentralized import main_pruned
 from decentralized.communication.topology import build_topology
 from decentralized.pruning.outputs.across_seeds import summarize_sweeps
-from decentralized.utils.registry import DATASETS
-from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.run_files import (
+from decentralized.storage.folder_reader import RunFolder
+from decentralized.storage.run_files import (
     MetricsLog,
     UsageError,
     write_json,
@@ -19,6 +18,7 @@ from decentralized.utils.stored.run_files import (
     write_partition,
     write_predictions,
 )
+from decentralized.utils.registry import DATASETS
 from decentralized.visualization import plot_command
 from decentralized.visualization.drawing.measures import ACCURACY, LOSSES, Measure, Shown, read_shown, shown_of
 from decentralized.visualization.plots.audit_plots import draw_audit, draw_sweep

@@ -14,7 +14,7 @@ import pytest
 from hypothesis import given, settings, strategies as st
 
 from decentralized import main, main_pruned
-from decentralized.utils.stored.run_files import read_json, write_json
+from decentralized.storage.run_files import read_json, write_json
 from decentralized.visualization.report import write_report
 from decentralized.visualization.report.__main__ import main as command
 from decentralized.visualization.report.curves import LEFT, MOST_LINES, MOST_POINTS, RIGHT, WIDTH, Line, Panel
@@ -111,7 +111,7 @@ def test_a_pruning_says_what_helped_and_whether_to_believe_it(pruned):
 @pytest.mark.slow
 def test_the_wrong_labels_that_were_found_stand_before_the_training(pruned):
     """Of the scores themselves, so that a report needs no audit."""
-    from decentralized.utils.stored.score_files import read_scores
+    from decentralized.storage.score_files import read_scores
     from tests.command import load
 
     page, flipped = Page(pruned / "report.html"), load(pruned / "stage1" / "corruption.json")["flipped"]

@@ -9,10 +9,10 @@ import numpy as np
 import pytest
 from PIL import Image
 
-from decentralized.training.labels.label_check import check_labels
-from decentralized.training.labels.label_listing import tabulate_labels
-from decentralized.training.labels.label_results import write_results
-from decentralized.training.scoring.stage1 import open_finished_run
+from decentralized.labels.label_check import check_labels
+from decentralized.labels.label_listing import tabulate_labels
+from decentralized.labels.label_results import write_results
+from decentralized.scoring.stage1 import open_finished_run
 from decentralized.utils.config.parser import make_config
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.visualization.drawing.thumbnails import draw_thumbnails

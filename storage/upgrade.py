@@ -1,0 +1,133 @@
+"""Upgrade the records of an older run in memory. The files stay as they are, since a ledger may have signed them.
+
+After the upgrade, ``format`` is that of the version which began the run. Only the gate asks for it
+(training/storage/same_run.py).
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Any
+
+from decentralized.storage.checked_json import read_json
+from decentralized.storage.formats import FORMAT
+
+Json = dict[str, Any]
+
+
+def read_run_config(path: str | os.PathLike[str]) -> Json:
+    """Return the config.json of a run or an application as this version writes it."""
+    return upgrade_record(read_json(path))
+
+
+def upgrade_record(stored: Json) -> Json:
+    """Return a config.json as this version writes it. Settings alone, and damaged records, are left to their reader."""
+    config, execution = stored.get("config"), stored.get("execution", {})
+    if not isinstance(config, dict) or not isinstance(execution, dict) or not stored.keys() & {"identity", "execution"}:
+        return stored
+    run_format = find_format(stored)
+    if not isinstance(run_format, int) or run_format >= FORMAT:
+        return stored
+    record = stored | {"format": run_format, "config": upgrade_settings(config, run_format)}
+    if execution:
+        record["execution"] = {"batch_parts": 1} | {name: one for name, one in execution.items() if name != "rules"}
+    return record
+
+
+def find_format(stored: Json) -> int:
+    """Return the format of the version that began a run. Up to format 18, a newer version could follow older rules."""
+    if stored.get("format") == FORMAT:
+        return FORMAT
+    if "identity" not in stored and "format" not in stored:
+        return 1
+    if "execution" in stored:
+        return stored["execution"].get("rules", 2 if stored.get("format", 2) <= 18 else stored["format"])
+    return stored["config"].get("rules") or stored.get("format", 2)  # an application has no execution
+
+
+def is_older(record: Mapping[str, Any]) -> bool:
+    """Return whether an older version began the run of an upgraded record."""
+    return isinstance(record.get("format"), int) and record["format"] < FORMAT
+
+
+def upgrade_settings(stored: Mapping[str, Any], run_format: int) -> Json:
+    """Return the settings under which this version would make the same run."""
+    settings = {name: value for name, value in stored.items() if name not in ("rules", "tensorboard", "model_A")}
+    if stored.get("model_A") and not stored.get("keep_samples"):  # a stage 2 has its own network under "model"
+        settings["model"] = stored["model_A"]
+    if stored.get("dataset_name") == "audiofolder":
+        settings.setdefault("sample_rate", 8000)  # which now follows the files
+    if stored.get("tensorboard"):
+        settings["log"] = list(dict.fromkeys([*stored.get("log", ()), "tensorboard"]))
+    for name in ("model", "model_B"):
+        if settings.get(name):
+            settings[name] = upgrade_network_name(settings[name], run_format)
+    return settings
+
+
+def upgrade_network_name(name: str, stored_format: int) -> str:
+    """Return today's name of the network that had this name in a format."""
+    return "resnet9_pooled" if name == "resnet9_smooth" and stored_format <= 6 else name
+
+
+def upgrade_length(config: Json, summary: Mapping[str, Any]) -> Json:
+    """Return the settings of a finished run with its true length. Up to format 18, the last round was a full one even
+    if it went beyond the ``asked_epochs``."""
+    if "asked_epochs" not in summary:
+        return config
+    return config | {"epochs": round(config["epochs"] * summary["epochs"] / summary["asked_epochs"], 2)}
+
+
+def upgrade_comparison(path: Path, stored: Json) -> Json:
+    """Return a comparison with what format 1 did not record: the folders of its ``runs`` and, over several seeds,
+    ``algorithm`` and ``ratio``."""
+    if "runs" in stored:
+        return stored
+    prefixes = [""]
+    if "seeds" in stored:
+        of_seeds = sorted(path.parent.glob(f"seed-*/{path.name}"), key=lambda one: (len(str(one)), one))
+        prefixes = [f"{one.parent.name}/" for one in of_seeds]
+        if of_seeds:
+            stored = read_json(of_seeds[0]) | stored
+    method = stored.get("algorithm")
+    pruned = "stage2_noprune" if method == "noprune" else f"stage2_{method}_{stored.get('ratio', 1):g}"
+    runs = {"stage1": [f"{prefix}stage1" for prefix in prefixes], "stage2": [prefix + pruned for prefix in prefixes]}
+    return {**stored, "runs": runs}
+
+
+def upgrade_trainer_state(stored: Json, row_bytes: int) -> Json:
+    """Return the state in a checkpoint with the bytes that were sent, and with the best round."""
+    stopping = {"best_round": 0, **stored["early_stopping"]}
+    return {"bytes": stored["messages"] * row_bytes, **stored, "early_stopping": stopping}
+
+
+def upgrade_explanations(stored: Json) -> Json:
+    """Return an explain.json with its method and what that measures. Up to format 13, these were always the same."""
+    return {"method": "cascade", "quantity": "loss", **stored}
+
+
+def upgrade_smoothness(stored: Json, audit: Json) -> Json:
+    """Return a smoothness.json. Older versions wrote its entries only into audit.json."""
+    if stored or not audit.get("metasmoothness"):
+        return stored
+    return {**audit["metasmoothness"], "fraction": audit["fraction"]}
+
+
+def upgrade_test_corrections(stored: Json) -> Json:
+    """Return the config.json of a corrected run with ``test_corrections``. Up to format 9, all corrections count."""
+    return {"test_corrections": stored["files"]["corrections"], **stored}
+
+
+def upgrade_derivative(stored: Json, config: Mapping[str, Any]) -> Json:
+    """Return a config.json with ``no_derivative``, which its settings decided before it was recorded."""
+    if "no_derivative" in stored:
+        return stored
+    usual = {"aggregation": "mean", "init": "common", "byzantine": None, "dp_noise": None}
+    obstacles = [name for name, value in usual.items() if config.get(name, value) != value]
+    if config.get("optimizer", "sgd") not in ("sgd", "nesterov", "adam", "adamw"):
+        obstacles.append("optimizer")
+    if config.get("protocol") in ("fedasync", "choco"):
+        obstacles.append("protocol")
+    return stored | {"no_derivative": ", ".join(obstacles) or None}
