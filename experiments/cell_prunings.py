@@ -18,12 +18,11 @@ from decentralized.labels.label_listing import list_caveats
 from decentralized.labels.record_store import load_record
 from decentralized.labels.refit.picked_checks import has_picked_checks
 from decentralized.pruning.choosing.kept_samples import describe_unsound, list_unsound, select_stage2
-from decentralized.pruning.choosing.selections import is_top_by_default, label_selection
+from decentralized.pruning.choosing.ties import describe_ties
 from decentralized.pruning.jobs.prune import check_ratios
 from decentralized.pruning.outputs.score_table import write_score_table
 from decentralized.pruning.outputs.stage2_results import publish_stage2
 from decentralized.pruning.retraining import Controls, train_and_compare, train_control
-from decentralized.pruning.rules.ties import describe_ties
 from decentralized.pruning.stage2.folders import label_judge, label_share, name_full_control
 from decentralized.pruning.stage2.placed_plan import derive_full_control, resolve_plan
 from decentralized.pruning.stage2.stage2_course import LENGTH
@@ -41,6 +40,7 @@ from decentralized.scoring.own_methods import (
 from decentralized.scoring.reliability import introduce_pruning, warn_of_guessing, warn_of_unreliable_scores
 from decentralized.scoring.score_cache import load_pruning_scores
 from decentralized.scoring.scoring_needs import plan_for_methods
+from decentralized.scoring.selections import is_top_by_default, label_selection
 from decentralized.scoring.stage1 import Stage1, check_scorable, open_stage1, run_stage1
 from decentralized.storage.folder_reader import RunFolder
 from decentralized.storage.pruning_sentences import (

@@ -11,15 +11,15 @@ from scipy.special import softmax
 
 from decentralized.labels.checked_run import prepare_check
 from decentralized.labels.model_outputs import collect_outputs
+from decentralized.scoring.score_cache import load_result
 from decentralized.scoring.stage1 import Stage1
 from decentralized.storage.folder_reader import RunFolder
-from decentralized.storage.tensor_files import load_tensor
 
 
 def load_margins(stage1: Stage1) -> np.ndarray:
     """Return the stored margins [n]. Compute and store them where they are missing or damaged."""
     path = RunFolder(stage1.folder).influence_path / f"margins-{stage1.final_state[:12]}.safetensors"
-    return load_tensor(path, "margins", lambda: torch.from_numpy(measure_margins(stage1))).numpy()
+    return load_result(stage1, path, "margins", lambda: torch.from_numpy(measure_margins(stage1))).numpy()
 
 
 def measure_margins(stage1: Stage1) -> np.ndarray:

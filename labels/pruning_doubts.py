@@ -5,18 +5,14 @@ Legend: n samples of the data set, m rows of the record, k of them.
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from dataclasses import replace
-from pathlib import Path
 
 import numpy as np
-import torch
 
 from decentralized.labels.equal_samples import find_conflicts
-from decentralized.labels.record_store import load_record, name_judge_suffix
+from decentralized.labels.record_store import load_record
 from decentralized.labels.sample_record import TEST
 from decentralized.scoring.stage1 import Stage1
-from decentralized.storage.tensor_files import load_tensor
 
 
 def suspect_labels(stage1: Stage1) -> np.ndarray:
@@ -50,9 +46,3 @@ def find_memorized(stage1: Stage1) -> np.ndarray:
     record = load_record(stage1, is_pruning=True)
     is_fitted_n = ~record.is_wrong_n & (record.margin_n > 0)
     return find_contradicted(stage1) & is_fitted_n
-
-
-def load_choice(stage1: Stage1, path: Path, name: str, compute: Callable[[], torch.Tensor]) -> torch.Tensor:
-    """Return a tensor that follows from the label check. It is stored only if that check has worked."""
-    path = path.with_stem(path.stem + name_judge_suffix(stage1))
-    return compute() if load_record(stage1, is_pruning=True).failure else load_tensor(path, name, compute)

@@ -25,6 +25,7 @@ from decentralized.labels.misfiled_batches import Batch
 from decentralized.labels.pretrained_judge import check_with_network
 from decentralized.labels.refit.picked_checks import mark_as_picked
 from decentralized.labels.sample_record import TEST, JudgeResult, SampleRecord, WrongCounts
+from decentralized.scoring.score_cache import must_renew
 from decentralized.scoring.stage1 import FinishedRun
 from decentralized.storage.folder_reader import RunFolder
 from decentralized.storage.run_files import write_json
@@ -40,6 +41,8 @@ Parts = dict[str, dict[str, Any]]  # the fields of each part: arrays, or what JS
 def load_record(run: FinishedRun, is_pruning: bool = False) -> SampleRecord:
     """Return the record with its label check. If that fails, only a pruning goes on: its record has a ``failure``."""
     record = read_record(run)
+    if must_renew(run, "label check"):
+        record = replace(record, has_check=False)
     if name := run.config.check_with:
         return report_counts(record) if record.has_check else store_check(run, check_with_network(record.run, name))
     failures: list[str] = run.job.once("failed label checks", list)  # not stored: the next command may have more memory

@@ -29,7 +29,6 @@ from torch import Tensor
 
 from decentralized.attribution.if_variants import doubt_convergence, read_last_layer
 from decentralized.attribution.method import get_limits
-from decentralized.pruning.choosing.selections import announce_selections, choose_selection
 from decentralized.scoring import retrain
 from decentralized.scoring.formulas import describe_doubt, strip_formula
 from decentralized.scoring.method_limits import (
@@ -43,6 +42,7 @@ from decentralized.scoring.method_limits import (
 )
 from decentralized.scoring.own_methods import label_method
 from decentralized.scoring.retrain import StoredResults
+from decentralized.scoring.selections import announce_selections, choose_selection
 from decentralized.scoring.stage1 import FEW_VALIDATION_SAMPLES, Stage1, describe_objective, warn_of_small_validation
 from decentralized.storage.folder_reader import RunFolder
 from decentralized.storage.pruning_sentences import UNSCORED, spell_method

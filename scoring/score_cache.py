@@ -1,4 +1,5 @@
 """The scores of a run's samples for the validation set. Each is computed once, and then read.
+``--overwrite`` computes those again that its command uses.
 
     results/<run_name>/influence/<method>.zarr           scores
     results/<run_name>/influence/folds-*.safetensors     a method's influences for the test of harm
@@ -11,7 +12,7 @@ from __future__ import annotations
 import json
 import shutil
 import warnings
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any, Protocol
 
@@ -45,6 +46,7 @@ HARM_FOLDS = 50  # each costs a product with every sample's gradient
 class TrainedRun(Protocol):
     """Say what identifies a finished training."""
 
+    config: PruningConfig
     folder: Path
     job: Job
     final_state: str
@@ -53,7 +55,6 @@ class TrainedRun(Protocol):
 class ScoredRun(TrainedRun, Protocol):
     """Say what the cache needs of a ``Stage1`` (stage1.py), which calls it."""
 
-    config: PruningConfig
     run: RecordedRun
 
     @property
@@ -74,7 +75,8 @@ def load_scores(stage1: ScoredRun, method: str, fold: tuple[int, int] | None = N
     settings = list_score_settings(stage1, method)
     if fold is not None:
         settings["fold"] = list(fold)
-    if stored := find_stored_scores(stage1, settings):
+    is_renewed = must_renew(stage1, digest_json(settings))
+    if not is_renewed and (stored := find_stored_scores(stage1, settings)):
         return stored
     import_zarr()
     check_classes(config, method)
@@ -85,6 +87,8 @@ def load_scores(stage1: ScoredRun, method: str, fold: tuple[int, int] | None = N
     options = select_options(config, method)
     digest = digest_json([settings, run.job.execution.to_json()])[:12]
     unfinished = Unfinished(RunFolder(stage1.folder).influence_path / f"{name}-{digest}.unfinished")
+    if is_renewed:
+        unfinished.remove()
     with bar(load_method(method).ticks(run, options), f"scoring with {label}", "step", config.quiet) as ticks:
         with run.judged_by(val_ids, unfinished=unfinished):
             scores_n = score_samples(method, run, options, ticks.update)
@@ -114,12 +118,29 @@ def load_fold_influences(stage1: ScoredRun, method: str) -> Tensor:
         with bar(scorer.ticks(run, options), f"scoring with {method}", "step", config.quiet) as ticks:
             scores_n, influences_Gn = scorer.score_folds(run, options, ticks.update, folds)
         run.release()
-        if torch.equal(run.val_ids, stage1.job.val_ids) and not find_stored_scores(stage1, settings):
-            store_scores(stage1, settings, scores_n)
+        if torch.equal(run.val_ids, stage1.job.val_ids):
+            if must_renew(stage1, digest_json(settings)) or not find_stored_scores(stage1, settings):
+                store_scores(stage1, settings, scores_n)
         return influences_Gn.float()
 
     path = locate_folds(stage1, method, run.val_ids, select_options(config))
-    return load_tensor(path, "influences", compute_influences).double()
+    return load_result(stage1, path, "influences", compute_influences).double()
+
+
+def must_renew(run: TrainedRun, name: str) -> bool:
+    """Return whether ``--overwrite`` asks to compute a stored result again. It does so once in a command."""
+    renewed: set[str] = run.job.once("renewed results", set)
+    if not run.config.overwrite or name in renewed:
+        return False
+    renewed.add(name)
+    return True
+
+
+def load_result(run: TrainedRun, path: Path, name: str, compute: Callable[[], Tensor]) -> Tensor:
+    """Return a stored tensor. Compute it if it is missing or damaged, or if ``--overwrite`` asks for that."""
+    if must_renew(run, path.name):
+        path.unlink(missing_ok=True)
+    return load_tensor(path, name, compute)
 
 
 def locate_folds(stage1: TrainedRun, method: str, val_ids: Tensor, options: Options) -> Path:
@@ -158,11 +179,13 @@ def find_stored_scores(stage1: ScoredRun, settings: dict[str, Any]) -> tuple[Ten
 
 
 def store_scores(stage1: ScoredRun, settings: dict[str, Any], scores_n: Tensor) -> Path:
-    """Write new scores, and return their path."""
+    """Write new scores, and return their path. They replace those with the same settings."""
     if "code" in settings:
         own_methods.delete_other_scores(stage1.folder, settings["method"], settings["code"])
     first, further = locate_scores(stage1, settings)
     path = further if "fold" in settings or first.exists() else first
+    if replaced := find_stored_scores(stage1, settings):
+        path = replaced[1]
     write_sample_scores(path, stage1.folder, stage1.job.dataset, stage1.run.worker_of_n.cpu(), scores_n, settings)
     return path
 

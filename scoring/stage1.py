@@ -22,7 +22,6 @@ from torch import Tensor
 from decentralized.attribution.if_variants import load_ekfac
 from decentralized.attribution.method import load_method
 from decentralized.data.display import as_plotted, describe_inputs
-from decentralized.pruning.choosing.selections import check_selection, choose_selection
 from decentralized.scoring import own_methods, scoring_needs
 from decentralized.scoring.judge_features import open_network, read_full_images
 from decentralized.scoring.known_judges import recognize_judge
@@ -38,6 +37,7 @@ from decentralized.scoring.method_limits import (
 from decentralized.scoring.recorded_run import RecordedRun
 from decentralized.scoring.score_cache import has_rows, load_scores
 from decentralized.scoring.scoring_needs import has_room_for_states
+from decentralized.scoring.selections import check_selection, choose_selection
 from decentralized.storage.folder_reader import RunFolder
 from decentralized.storage.run_files import read_result
 from decentralized.training.core.data_split import load_data, resolve_workers

@@ -112,17 +112,13 @@ class RunFolder:
         """Return the path of the scores of a method."""
         return self.influence_path / f"{name}.zarr"
 
-    def locate_cover(self, digest: str) -> Path:
-        """Return the path of the order in which a cover keeps samples, by the digest of its run and scores."""
-        return self.influence_path / f"cover-{digest}.safetensors"
+    def locate_selection(self, kind: str, digest: str) -> Path:
+        """Return the path of what a selection has computed, such as a cover, by the digest of its inputs."""
+        return self.influence_path / f"{kind}-{digest}.safetensors"
 
     def locate_changes(self, digest: str) -> Path:
         """Return the path of the rows that a stage 2 has removed or relabelled, by the digest of its record."""
         return self.influence_path / f"changes-{digest}.json"
-
-    def locate_choice(self, digest: str) -> Path:
-        """Return the path of the samples that a user's selection keeps, by the digest of what chose them."""
-        return self.influence_path / f"choice-{digest}.safetensors"
 
     def locate_refit(self, stage: str) -> RunFolder:
         """Return the folder of a stage's model with its last layer refitted on the checked samples."""

@@ -249,15 +249,17 @@ PRUNINGS = ChainMap({"noprune": None}, INFLUENCE)  # what --pruning_algorithm ta
 class Selection(NamedTuple):
     """Say all that other files know of a selection. It stands here because flags are checked before PyTorch loads."""
 
-    function: str  # (Request) -> the ids to keep: pruning/rules/request.py
+    function: str  # (Request) -> the table of samples with is_kept: pruning/rules/request.py
     meaning: str  # what the scores decide, for --help, the terminal and reports
     label: str = ""  # its name in legends and verdicts, if that is another one
     needs_classes: bool = False  # one for each sample
     substitute: str = ""  # the selection to use in trials of a share, and for --prune_scope global
     has_global_scope: bool = False  # it follows --prune_scope global
     is_by_sound_samples: bool = False  # under that scope, a worker then counts by what it keeps
-    has_label_check: bool = False  # it first removes the labels that the check calls wrong
-    has_harm_test: bool = False  # it first removes the harmful samples
+    has_label_check: bool = False  # it gets the columns of the label check, and first removes the wrong labels
+    has_harm_test: bool = False  # it gets those of the test of harm, and first removes the harmful samples
+    reads: str = ""  # a further group of columns: pruning/choosing/sample_table.py
+    ignores_sign: bool = False  # of the scores, except in the test of harm
     is_ranking: bool = False  # it keeps the highest scores, so they must be reliable, and random ones are chance
     reassurance: str = ""  # what a verdict adds to a doubt about the scores
     count_trainings: str = ""  # if it trains to choose: (Stage1) -> what a share costs, in trainings like stage 1
@@ -268,21 +270,21 @@ SELECTION_RULES: dict[str, Any] = {  # a Selection, or a user's function (sample
         "decentralized.pruning.rules.triage:keep_by_triage",
         "harmful samples go first, then wrong labels, then the least influential samples, or of small data the "
         "redundant ones",
-        needs_classes=True, has_global_scope=True, has_label_check=True, has_harm_test=True,
+        needs_classes=True, has_global_scope=True, has_label_check=True, has_harm_test=True, ignores_sign=True,
     ),
     "cover": Selection(
         "decentralized.pruning.rules.cover:keep_cover",
         "each worker keeps samples that represent all its data; the scores only weight them",
-        has_global_scope=True, is_by_sound_samples=True, has_label_check=True,
+        has_global_scope=True, is_by_sound_samples=True, has_label_check=True, reads="errors", ignores_sign=True,
         reassurance="this does no harm to a cover",
     ),
     "grow": Selection(
         "decentralized.pruning.rules.growth:keep_grown",
         "each worker starts from a cover, which the scores only weight, and adds the samples that its model still "
         "gets wrong",
-        label="grown", substitute="cover", has_label_check=True,
+        label="grown", substitute="cover", has_label_check=True, reads="errors", ignores_sign=True,
         reassurance="this does no harm to a cover",
-        count_trainings="decentralized.pruning.rules.growth:count_trainings",
+        count_trainings="decentralized.pruning.choosing.short_trainings:count_trainings",
     ),
     "top": Selection(
         "decentralized.pruning.rules.top:keep_top",
@@ -292,6 +294,7 @@ SELECTION_RULES: dict[str, Any] = {  # a Selection, or a user's function (sample
     "ccs": Selection(
         "decentralized.pruning.rules.score_strata:keep_by_ccs",
         "each worker draws evenly from the range of its scores; at small shares, the hardest samples go first",
+        reads="mean margin",
     ),
 }  # fmt: skip
 OWN_SELECTION = Selection("decentralized.pruning.rules.own_selection:keep_by_own_rule", meaning="")

@@ -24,8 +24,9 @@ from decentralized.benchmarks.scores.stages import open_stages, parse_temporary
 from decentralized.benchmarks.tables import Table
 from decentralized.labels.margins import measure_margins
 from decentralized.pruning.choosing.kept_samples import select_kept_samples
+from decentralized.pruning.choosing.sample_table import make_request
 from decentralized.pruning.rules.cover import rank_samples
-from decentralized.pruning.rules.request import select_best
+from decentralized.pruning.rules.request import list_kept
 from decentralized.scoring.stage1 import Stage1
 from decentralized.storage.run_result import Metric
 from decentralized.training.core.prepared_job import Job
@@ -62,18 +63,24 @@ def list_selections(stage1: Stage1, options: Options) -> Iterator[tuple[str, flo
     """Yield the name, the share and the ids of each selection."""
     by = {name: dataclasses.replace(stage1.config, selection=name) for name in ("cover", "top")}
     cover, top = (dataclasses.replace(stage1, config=config) for config in by.values())
-    methods, worker_n = [name for name in stage1.config.methods if name != "random"], stage1.run.worker_of_n
+    methods = [name for name in stage1.config.methods if name != "random"]
     margins_n = measure_margins(stage1) if stage1.job.dataset.task.one_class else None
     for share in options.shares:
         for method in ("random", *methods):
             yield method, share, select_kept_samples(cover, method, share)
-        yield "no scores", share, select_best(rank_samples(cover, torch.zeros(len(worker_n))), worker_n, share)
+        yield "no scores", share, select_without_scores(cover, share)
         if margins_n is not None:
             for cutoff in options.cutoffs:
                 yield f"CCS, cutoff {cutoff:g}", share, select_by_ccs(stage1, margins_n, share, cutoff)
     for method in methods:
         yield f"{method} (cover)", DEFAULT_SHARE, select_kept_samples(cover, method, DEFAULT_SHARE)
         yield f"{method} (top)", DEFAULT_SHARE, select_kept_samples(top, method, DEFAULT_SHARE)
+
+
+def select_without_scores(stage1: Stage1, share: float) -> Tensor:
+    """Return the ids of a cover that only the errors weight."""
+    request = make_request(stage1, "random", torch.zeros(len(stage1.run.worker_of_n)), share, "cover")
+    return torch.from_numpy(list_kept(request.keep_highest(rank_samples(request))))
 
 
 def retrain(stage1: Stage1, ids: Tensor) -> float:

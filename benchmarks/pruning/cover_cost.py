@@ -21,6 +21,7 @@ from decentralized.benchmarks.harness import POSITIVE, FurtherOptions, Report, b
 from decentralized.benchmarks.scores.stages import parse_temporary
 from decentralized.benchmarks.tables import Table
 from decentralized.labels.pruning_doubts import suspect_labels
+from decentralized.pruning.choosing.sample_table import make_request
 from decentralized.pruning.rules.cover import place_in_covers
 from decentralized.scoring.stage1 import open_stage1, run_stage1
 from decentralized.utils.config.pruning_flags import PruningConfig
@@ -51,13 +52,14 @@ def main(options: Options) -> Report:
 def open_run(config: PruningConfig) -> Callable[[], dict[str, float]]:
     """Open and score a run, and return the function that measures its cover."""
     stage1 = open_stage1(config)
-    scores_n = stage1.scores("if")[0].numpy()
+    scores_n = stage1.scores("if")[0]
 
     def measure_cover() -> dict[str, float]:
         begun = time.perf_counter()
-        suspicion_n, checked = suspect_labels(stage1), time.perf_counter()
+        suspect_labels(stage1)
+        checked = time.perf_counter()
         with watch_memory() as sizes:
-            place_in_covers(stage1, scores_n, suspicion_n)
+            place_in_covers(make_request(stage1, "if", scores_n, 0.5, "cover"))
         seconds = {"check": checked - begun, "cover": time.perf_counter() - checked}
         return {"samples": len(stage1.job.train_ids), **seconds, "MiB": round((max(sizes) - sizes[0]) / MIB)}
 

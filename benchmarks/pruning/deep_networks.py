@@ -36,7 +36,7 @@ from decentralized.labels.model_outputs import collect_outputs
 from decentralized.labels.refit.checked_judgement import judge_by_checked
 from decentralized.labels.sample_record import TRAIN
 from decentralized.pruning.choosing.kept_samples import select_kept_samples
-from decentralized.pruning.rules.stored_harm import load_harm
+from decentralized.pruning.choosing.stored_harm import load_harm
 from decentralized.scoring.stage1 import Stage1, open_stage1
 from decentralized.storage.run_files import read_json, write_json
 from decentralized.training.core.prepared_job import Job

@@ -31,10 +31,11 @@ from decentralized.benchmarks.tables import Table
 from decentralized.labels.label_check import find_margins
 from decentralized.labels.record_store import load_record
 from decentralized.peers.pruning.validation_folds import FEWEST_FOLDS
+from decentralized.pruning.choosing import sample_table
 from decentralized.pruning.choosing.kept_samples import select_kept_samples
+from decentralized.pruning.choosing.stored_harm import examine_run
 from decentralized.pruning.jobs.prune import run_stage2
-from decentralized.pruning.rules import influential, triage
-from decentralized.pruning.rules.stored_harm import examine_run
+from decentralized.pruning.rules import influential
 from decentralized.scoring.stage1 import Stage1, open_stage1
 from decentralized.storage.pruning_sentences import format_share
 from decentralized.utils.config.parser import parse
@@ -179,7 +180,8 @@ def measure_choice(open_run: Callable[[], Stage1], choice: Choice) -> float:
     if choice.method == FEW_FOLDS:
         folds = np.array_split(examine_run(stage1).influences_mG, FEWEST_FOLDS, axis=1)
         sizes_m = influential.measure_sizes(np.column_stack([influences_mg.sum(1) for influences_mg in folds]))
-        with mock.patch.object(triage, "load_sizes", return_value=sizes_m):
+        statistics = sample_table.load_fold_statistics(stage1, "if").assign(size=sizes_m)
+        with mock.patch.object(sample_table, "load_fold_statistics", return_value=statistics):
             return retrain(stage1, select_kept_samples(stage1, "if", choice.share))
     if choice.method == MARGIN:
         margins_n = torch.from_numpy(find_margins(load_record(stage1, is_pruning=True))[0])

@@ -14,7 +14,7 @@ from pathlib import Path
 
 from decentralized.benchmarks.harness import FurtherOptions, Report, benchmark, option
 from decentralized.benchmarks.tables import Table
-from decentralized.pruning.rules.stored_harm import load_harm
+from decentralized.pruning.choosing.stored_harm import load_harm
 from decentralized.scoring.explain import explain
 from decentralized.scoring.retrain import train_replicas
 from decentralized.scoring.stage1 import open_stage1

@@ -39,7 +39,6 @@ from decentralized.labels.label_listing import list_caveats
 from decentralized.labels.label_results import write_results
 from decentralized.labels.record_store import load_record
 from decentralized.networks import find_head
-from decentralized.pruning.choosing.selections import announce_selections
 from decentralized.pruning.jobs.cleaned_run import retrain_cleaned
 from decentralized.pruning.jobs.prune import check_ratios, prune
 from decentralized.pruning.outputs.removal_reasons import publish_checked_data
@@ -50,6 +49,7 @@ from decentralized.scoring.method_limits import reads_last_model
 from decentralized.scoring.query_scores import Queries, name_quantity, score_predictions
 from decentralized.scoring.reliability import find_explainer
 from decentralized.scoring.score_cache import find_stored_scores, list_score_settings, list_unscored
+from decentralized.scoring.selections import announce_selections
 from decentralized.scoring.stage1 import Stage1, open_finished_run, open_stage1
 from decentralized.storage import pruning_sentences, score_sentences, sentences
 from decentralized.storage.cleaned_files import find_latest

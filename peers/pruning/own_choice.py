@@ -13,13 +13,14 @@ from pathlib import Path
 from typing import Annotated
 
 import numpy as np
+import pandas as pd
 import torch
 from torch import Tensor
 
 from decentralized.attribution import harm
 from decentralized.data.core.file_search import listed
 from decentralized.labels.checked_run import CheckedRun
-from decentralized.labels.label_check import find_margins, judge_labels, list_samples, make_check
+from decentralized.labels.label_check import judge_labels, list_samples, make_check
 from decentralized.labels.label_listing import describe_removal, list_caveats
 from decentralized.labels.label_noise import OtherOwners
 from decentralized.labels.refit.picked_checks import has_picked_checks
@@ -29,17 +30,18 @@ from decentralized.peers.learning.own_results import pool_recognized, prepare_ow
 from decentralized.peers.pruning.pruning_request import Pruning
 from decentralized.peers.pruning.team_influence import TeamInfluence
 from decentralized.peers.upgrade import is_older_team, list_share_notes
+from decentralized.pruning.choosing.sample_table import add_check, add_harm, add_sizes, tabulate_scores
+from decentralized.pruning.choosing.stored_harm import describe_few_steps
 from decentralized.pruning.rules import triage
-from decentralized.pruning.rules.influential import Demand, Learning, is_large
-from decentralized.pruning.rules.kept_counts import count_kept
-from decentralized.pruning.rules.stored_harm import describe_few_steps
+from decentralized.pruning.rules.influential import Demand
+from decentralized.pruning.rules.request import Request, list_kept, select
 from decentralized.scoring.recorded_run import RecordedRun
 from decentralized.storage.checked_json import Count, Key
-from decentralized.storage.pruning_sentences import COVER, INFLUENTIAL, describe_triage, format_share
+from decentralized.storage.pruning_sentences import describe_triage, format_share
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.trainer import Trainer
 from decentralized.utils.errors import UsageError, show_text
-from decentralized.utils.registry import AUTO
+from decentralized.utils.registry import AUTO, AUTO_SELECTION, Share
 from decentralized.visualization.spreadsheet import write_table
 from decentralized.workers.evaluation import predictions
 
@@ -114,34 +116,51 @@ def select_own_samples(
     if record.failure:
         notes.append(f"your samples were chosen without the label check: {record.failure}")
 
-    ids_m = job.train_ids.numpy()
-    record = record.add_harm(pruning.method, ids_m, marks)
-    evidence = triage.select_evidence(record, pruning.method, ids_m, scores_m)
+    record = record.add_harm(pruning.method, job.train_ids.numpy(), marks)
 
-    # 4. Of the sound samples, a share keeps the influential ones or a cover.
-    sizes_m = influence.sizes_m if triage.has_folds(pruning.method) else np.abs(scores_m)
-    share = None if pruning.share == AUTO else float(pruning.share)
-    demand = Demand(share or 1.0, influence.team_size, task.num_outputs)
-    if share and is_large(demand) and sizes_m is not None and not record.failure:
-        rule = INFLUENTIAL
-        final_n, early_n = find_margins(dataclasses.replace(record, run=run))
-        places_m = triage.place_influential(evidence, Learning(sizes_m, final_n[ids_m], early_n[ids_m]), demand)
-    else:
-        rule = COVER
-        places_m = triage.place_samples(evidence, embed_own_samples(job, stage1.fleet.rows_RD))
-    if share and share < 1:
-        notes += describe_triage({rule: [share]})
-        notes += list_share_notes(pool.team_format)
-    reasons_m = np.select([evidence.is_harmful_m, ~evidence.is_sound_m], ["harmful", "wrong label"], "beyond the share")
-    count = count_kept(job.whole_N.tolist(), share)[pool.post.me] if share else None
-    rows = list_removed_rows(places_m, pruning.share, count).tolist()
-    if not evidence.is_sound_m.all():
-        methods = [pruning.method] if evidence.is_harmful_m.any() else []
-        reason = f"each owner keeps {format_share(share or 1)} of its samples: to remove them, use --train_ratio auto"
-        unsound_ids, kept_ids = ids_m[~evidence.is_sound_m], np.delete(ids_m, rows)
-        notes.append(describe_removal(record, methods, unsound_ids, kept_ids, share or AUTO, lambda: reason))
-    removed = [Removal(int(job.train_ids[i]), float(scores_m[i]), str(reasons_m[i])) for i in rows]
-    return Selection(removed, notes, has_picked_checks=has_picked_checks(run))
+    # 4. The table of the own samples goes to the simulation's selection.
+    share: Share = AUTO if pruning.share == AUTO else float(pruning.share)
+    demand = Demand(share, influence.team_size, task.num_outputs)
+    samples = tabulate_scores(job, job.train_ids, pool.post.me, scores_m)
+    samples = add_harm(add_check(samples, record), record, pruning.method)
+    of_stage1 = dataclasses.replace(record, run=run)  # a judge's record has other models
+    samples = add_sizes(samples, of_stage1, pruning.method, demand, lambda: influence.sizes_m)
+    request = Request(
+        samples,
+        share,
+        sizes_N=job.whole_N.tolist(),
+        selection=AUTO_SELECTION,
+        fewest=triage.FEWEST_OF_WORKER,  # where a simulation would refuse the share, the others must go on
+        classes=task.num_outputs,
+        features=lambda: embed_own_samples(job, stage1.fleet.rows_RD),
+    )
+    table = select(request)
+    notes += describe_own_choice(request, table, record, pruning.method, pool.team_format)
+    return Selection(list_removals(table), notes, has_picked_checks=has_picked_checks(run))
+
+
+def describe_own_choice(
+    request: Request, table: pd.DataFrame, record: SampleRecord, method: str, team_format: int
+) -> list[str]:
+    """Return lines on the rule of triage, and on the harmful samples and wrong labels."""
+    notes = []
+    if request.share != AUTO and request.share < 1:
+        notes += describe_triage({triage.choose_rule(request): [request.share]})
+        notes += list_share_notes(team_format)
+    if len(unsound_ids := table.index[~triage.find_sound(table)].to_numpy()):
+        methods = [method] if table.is_harmful.any() else []
+        share = format_share(request.share)
+        reason = f"each owner keeps {share} of its samples: to remove them, use --train_ratio auto"
+        notes.append(describe_removal(record, methods, unsound_ids, list_kept(table), request.share, lambda: reason))
+    return notes
+
+
+def list_removals(table: pd.DataFrame) -> list[Removal]:
+    """Return the samples that go, the first to go first."""
+    removed = table[~table.is_kept].sort_values("priority", kind="stable")
+    causes = [removed.is_harmful, ~triage.find_sound(removed)]
+    reasons = np.select(causes, ["harmful", "wrong label"], "beyond the share")
+    return list(map(Removal, removed.index.tolist(), removed.score.tolist(), reasons.tolist()))
 
 
 def count_recognized(job: Job, model_1D: Tensor, v: int, pool: Pool) -> OtherOwners:
@@ -165,21 +184,6 @@ def embed_own_samples(job: Job, row_1D: Tensor) -> np.ndarray:
     run = RecordedRun(dataclasses.replace(job, shards=[job.train_ids]), rounds=0)
     [(features_mF, _)] = run.embed_shards(row_1D)
     return features_mF.numpy()
-
-
-def list_removed_rows(places_m: np.ndarray, share: str, count: int | None = None) -> np.ndarray:
-    """Return the rows that a share leaves out, from the end of the order. ``count``: this owner's part of it.
-
-    A simulation refuses a share that would empty a worker. An owner keeps two samples, and a line gives the true share.
-    """
-    m = len(places_m)
-    if share == AUTO:
-        kept = np.flatnonzero(places_m < triage.WRONG)
-    else:
-        count = round(float(share) * m) if count is None else count
-        kept = np.argsort(places_m, kind="stable")[: max(count, triage.FEWEST_OF_WORKER)]
-    order_m = np.argsort(-places_m, kind="stable")
-    return order_m[~np.isin(order_m, kept)]
 
 
 def list_kept_ids(job: Job, selection: Selection) -> Tensor:

@@ -6,13 +6,12 @@ samples, D floats of a row.
 
 from __future__ import annotations
 
-import math
 from collections.abc import Mapping, Sequence
 from dataclasses import astuple, dataclass, field, replace
 from typing import Annotated, Any
 
 import numpy as np
-import scipy.stats
+import pandas as pd
 import torch
 from torch import Tensor
 
@@ -23,6 +22,7 @@ from decentralized.peers.pruning.pruning_request import Pruning
 from decentralized.peers.upgrade import sums_verdict_guards
 from decentralized.pruning.stage2.fallback import ValidationSums, should_fall_back, sum_validation
 from decentralized.pruning.stage2.losing_groups import find_losing_classes, list_missed_classes
+from decentralized.pruning.stage2.paired_results import compare
 from decentralized.storage.checked_json import Count, Key
 from decentralized.storage.pruning_sentences import (
     EQUAL_STEPS,
@@ -40,7 +40,7 @@ from decentralized.training.measuring.final_result import figures_of, measure_le
 from decentralized.training.measuring.guessing import is_guessing_classes
 from decentralized.training.measuring.owner_figures import compute_answers
 from decentralized.utils.registry import AUTO, AUTO_SELECTION
-from decentralized.utils.statistics import FEWEST_TO_COMPARE, paired_interval
+from decentralized.utils.statistics import FEWEST_TO_COMPARE
 from decentralized.workers.evaluation import losses_of_each, predictions
 
 ALL, PRUNED, RANDOM = range(3)
@@ -138,11 +138,11 @@ def compare_models(
     if M == 1 or count < FEWEST_TO_COMPARE:
         return Verdict(team, own, None, None, notes, controls=list(controls))
 
+    tables = [pd.DataFrame({"is_right": hits_Mk[model], "loss": losses_Mk[model]}) for model in range(M)]
+
     def compare_with(other: int) -> Lead:
-        return Lead(
-            accuracy=compare_hits(hits_Mk[PRUNED], hits_Mk[other], count, pool),
-            loss=compare_losses(losses_Mk[PRUNED] - losses_Mk[other], count, pool),
-        )
+        changes = compare(tables[PRUNED], tables[other], count, pool)
+        return Lead(accuracy=Change(*changes["is_right"]), loss=Change(*changes["loss"]))
 
     over_stage1 = compare_with(ALL)
     leads = {method: compare_with(model) for model, method in enumerate(controls, start=PRUNED + 1)}
@@ -193,22 +193,6 @@ def is_team_guessing(job: TeamJob, model_1D: Tensor, pool: LinkedPool) -> bool:
     counts_C, hits_C = counts_C[counts_C > 0], hits_C[counts_C > 0]
     accuracy, balanced_accuracy = hits_C.sum() / counts_C.sum(), np.mean(hits_C / counts_C)
     return is_guessing_classes(counts_C, accuracy, balanced_accuracy, auroc_sum / tested if tested else 0)
-
-
-def compare_hits(hits_k: np.ndarray, other_hits_k: np.ndarray, count: int, pool: LinkedPool) -> Change:
-    """Return the lead in accuracy on all ``count`` test samples, from those that only one model gets right."""
-    won, lost = pool.count([[np.sum(hits_k & ~other_hits_k), np.sum(other_hits_k & ~hits_k)]])
-    differences = np.repeat([1, -1, 0], [won, lost, count - won - lost])
-    return Change(*paired_interval(differences > 0, differences < 0))
-
-
-def compare_losses(differences_k: np.ndarray, count: int, pool: LinkedPool) -> Change:
-    """Return the mean difference of the losses on all ``count`` test samples, with Student's interval."""
-    total, squares = pool.add([np.array([differences_k.sum(), np.square(differences_k).sum()])]).tolist()
-    mean = total / count
-    variance = max(squares - count * mean**2, 0) / (count - 1)
-    half = float(scipy.stats.t.ppf(0.975, count - 1)) * math.sqrt(variance / count)
-    return Change(mean, mean - half, mean + half)
 
 
 def name_models(pruning: Pruning, controls: Sequence[str] = ("random",)) -> list[str]:

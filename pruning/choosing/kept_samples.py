@@ -1,7 +1,7 @@
-"""Choose the samples that stage 2 keeps, by one of the selections of rules/.
+"""Choose the samples that stage 2 keeps: make their table (sample_table.py), and let a selection of rules/ choose.
 
 A classifier's default selection is triage. It removes the harmful samples first, then the labels that the label check
-calls wrong, and then redundant samples. ``--train_ratio auto`` stops before the redundant ones. The sign of the scores
+calls wrong, and then the least useful samples. ``--train_ratio auto`` stops before those. The sign of the scores
 counts only if the test of harm (attribution/harm.py) finds more harm than chance explains.
 
 Legend: n samples of the data set.
@@ -12,28 +12,32 @@ from __future__ import annotations
 import dataclasses
 
 import numpy as np
+import pandas as pd
 import torch
 from torch import Tensor
 
 from decentralized.labels.label_listing import describe_removal, list_caveats
 from decentralized.labels.pruning_doubts import suspect_labels
-from decentralized.labels.record_store import load_record
-from decentralized.pruning.rules.kept_counts import describe_true_share
-from decentralized.pruning.rules.lone_samples import add_second_samples, list_lone_shards
-from decentralized.pruning.rules.request import Request
-from decentralized.pruning.rules.stored_harm import load_harm
-from decentralized.pruning.rules.ties import describe_ties
-from decentralized.pruning.rules.triage import keep_sound, store_marks
+from decentralized.labels.record_store import load_record, store_harm
+from decentralized.pruning.choosing.lone_samples import add_second_samples, list_lone_shards
+from decentralized.pruning.choosing.sample_table import make_request
+from decentralized.pruning.choosing.stored_harm import load_harm, record_harm
+from decentralized.pruning.choosing.stored_tables import store_table
+from decentralized.pruning.choosing.ties import describe_ties
+from decentralized.pruning.rules.kept_counts import check_share, describe_true_share
+from decentralized.pruning.rules.request import list_kept, select
+from decentralized.pruning.rules.triage import find_sound
 from decentralized.pruning.stage2.stage2_plan import draw_as_many
 from decentralized.pruning.stage2.stage2_record import Origin, Stage2, count_steps_and_folds, find_controlled_method
 from decentralized.pruning.stage2.stage2_settings import configure_stage2
 from decentralized.scoring.score_cache import load_pruning_scores
+from decentralized.scoring.selections import label_selection
 from decentralized.scoring.stage1 import Stage1
 from decentralized.storage.pruning_sentences import format_share
 from decentralized.storage.stopwatch import CHOOSING, count_time
 from decentralized.training.setup.build import build
 from decentralized.utils.process.progress import say_once, within
-from decentralized.utils.registry import AUTO, Share, get_selection_entry, import_place
+from decentralized.utils.registry import AUTO, AUTO_SELECTION, Share, get_selection_entry
 from decentralized.utils.wording import count_noun
 
 
@@ -50,11 +54,12 @@ def select_kept_samples(stage1: Stage1, method: str, ratio: Share, scores_n: Ten
     if scores_n is None:
         scores_n = load_pruning_scores(stage1, method)
     selection = "top" if method == "random" else stage1.choose_selection(ratio)
-    if ratio == AUTO:
-        ids = keep_as_many(stage1, scores_n) if method == "random" else keep_sound(stage1, method, scores_n)
-    else:
-        ids = prune_in_steps(stage1, method, ratio, selection, scores_n)
-    ids = complete_batches(stage1, ids, selection, scores_n)
+    if ratio == AUTO and method == "random":
+        return complete_batches(stage1, keep_as_many(stage1, scores_n), selection, scores_n)
+    table = prune_in_steps(stage1, method, ratio, selection, scores_n)
+    ids = complete_batches(stage1, torch.from_numpy(list_kept(table)), selection, scores_n)
+    if method != "random":
+        store_table(stage1, stage1.label(method), label_selection(selection), ids, table)
     if ratio != AUTO and (true_share := describe_true_share(ratio, len(ids), len(stage1.job.train_ids))):
         say_once(true_share)
     if get_selection_entry(selection).has_label_check:
@@ -66,21 +71,24 @@ def select_kept_samples(stage1: Stage1, method: str, ratio: Share, scores_n: Ten
     return ids
 
 
-def prune_in_steps(stage1: Stage1, method: str, ratio: float, selection: str, scores_n: Tensor) -> Tensor:
-    """Return the ids that a selection keeps. With ``--prune_steps`` K they are scored K times, and each step keeps the
-    same share of what the step before has left."""
-    keep = import_place(get_selection_entry(selection).function)
+def prune_in_steps(stage1: Stage1, method: str, ratio: Share, selection: str, scores_n: Tensor) -> pd.DataFrame:
+    """Return the table of the samples with ``is_kept``. With ``--prune_steps`` K they are scored K times, and each step
+    keeps the same share of what the step before has left."""
+    if ratio == AUTO:
+        return select(make_request(stage1, method, scores_n, ratio, selection))
+    if stage1.config.prune_scope == "worker":
+        check_share([len(shard) for shard in stage1.job.shards], ratio)
     steps = count_steps_and_folds(stage1.config, method)["steps"]
     scored = stage1
     for step in range(1, steps):
         with within(f"pruning step {step + 1} of {steps}"):
-            kept_ids = keep(Request(stage1, scored, method, scores_n, ratio ** (step / steps)))
-            scored = stage1.retrain_on(add_second_samples(scored.job, kept_ids, scores_n))
+            table = select(make_request(stage1, method, scores_n, ratio ** (step / steps), selection, scored))
+            scored = stage1.retrain_on(add_second_samples(scored.job, torch.from_numpy(list_kept(table)), scores_n))
             scores_n = load_pruning_scores(scored, method)
-    kept_ids = keep(Request(stage1, scored, method, scores_n, ratio))
-    if tie_note := describe_ties(scored, method, selection, scores_n, kept_ids):
+    table = select(make_request(stage1, method, scores_n, ratio, selection, scored))
+    if tie_note := describe_ties(scored, method, selection, scores_n, torch.from_numpy(list_kept(table))):
         say_once(tie_note)
-    return kept_ids
+    return table
 
 
 def complete_batches(stage1: Stage1, kept_ids: Tensor, selection: str, scores_n: Tensor) -> Tensor:
@@ -99,13 +107,13 @@ def complete_batches(stage1: Stage1, kept_ids: Tensor, selection: str, scores_n:
     return ids
 
 
-def keep_share(stage1: Stage1, scores_n: Tensor, ratio: float, selection: str, method: str = "") -> Tensor:
+def keep_share(stage1: Stage1, scores_n: Tensor, ratio: Share, selection: str, method: str = "") -> Tensor:
     """Return the ids that a selection keeps in a trial of a share. One that trains to choose gives way to its
     substitute. ``method``: that of the scores."""
     entry = get_selection_entry(selection)
     if entry.count_trainings and entry.substitute:
-        entry = get_selection_entry(entry.substitute)
-    return import_place(entry.function)(Request(stage1, stage1, method, scores_n, ratio))
+        selection = entry.substitute
+    return torch.from_numpy(list_kept(select(make_request(stage1, method, scores_n, ratio, selection))))
 
 
 def keep_as_many(stage1: Stage1, random_n: Tensor) -> Tensor:
@@ -113,16 +121,19 @@ def keep_as_many(stage1: Stage1, random_n: Tensor) -> Tensor:
     method = find_controlled_method(stage1.config)
     has_harm = load_harm(stage1, method).is_harmful_m.any()  # else no score matters, and the run may have no IF
     scores_n = load_pruning_scores(stage1, method) if has_harm else random_n
-    sound_ids = keep_sound(stage1, method, scores_n)
+    sound_ids = keep_share(stage1, scores_n, AUTO, AUTO_SELECTION, method)
     random_n = random_n.where(stage1.job.sample_weights_n > 0, torch.inf)  # both keep the samples without weight
     return draw_as_many(stage1.job, sound_ids, random_n)
 
 
 def list_unsound(stage1: Stage1, method: str, selection: str, scores_n: Tensor) -> tuple[np.ndarray, np.ndarray]:
     """Return the ids that a selection takes for harmful, and those of the further wrong labels."""
-    if get_selection_entry(selection).has_harm_test:
-        return store_marks(stage1, method, scores_n)
-    return np.zeros(0, int), np.flatnonzero(suspect_labels(stage1))
+    if not get_selection_entry(selection).has_harm_test:
+        return np.zeros(0, int), np.flatnonzero(suspect_labels(stage1))
+    store_harm(stage1, record_harm(stage1, stage1, method, scores_n), stage1.label(method))
+    samples = make_request(stage1, method, scores_n, AUTO, selection).samples.sort_index()
+    unsound = samples[samples.has_weight & ~find_sound(samples)]
+    return unsound.index[unsound.is_harmful].to_numpy(), unsound.index[~unsound.is_harmful].to_numpy()
 
 
 def describe_unsound(

@@ -15,13 +15,13 @@ import torch
 from decentralized.attribution.dice import score_centred_pairs, score_worker_pairs
 from decentralized.pruning.choosing.kept_samples import select_stage2
 from decentralized.pruning.choosing.ratio_choice import count_choosing_folds
+from decentralized.pruning.choosing.sample_table import list_rules
+from decentralized.pruning.choosing.stored_harm import explain_missing_harm
 from decentralized.pruning.outputs.removal_reasons import remember_verdicts
 from decentralized.pruning.outputs.score_table import write_score_table
 from decentralized.pruning.outputs.stage2_results import publish_stage2
 from decentralized.pruning.retraining import train_again, train_and_compare, train_control
-from decentralized.pruning.rules.request import select_best
-from decentralized.pruning.rules.stored_harm import explain_missing_harm
-from decentralized.pruning.rules.triage import list_rules
+from decentralized.pruning.rules.kept_counts import check_share
 from decentralized.pruning.stage2.placed_plan import derive_full_control, resolve_plan
 from decentralized.pruning.stage2.stage2_record import describe_check_failure, describe_selection
 from decentralized.pruning.stage2.stage2_run import Trained, train_by_plan
@@ -96,7 +96,7 @@ def run_stage2(stage1: Stage1, method: str, ratio: Share, reuse: bool = False) -
 
 def check_ratios(stage1: Stage1) -> None:
     """Raises :class:`UsageError` where a ratio would leave a worker with nothing, or folds would be too small."""
-    config, worker_n = stage1.config, stage1.run.worker_of_n.cpu()
+    config = stage1.config
     is_pruned = config.prunes_by not in (None, "noprune")
     if is_pruned or config.sweep:
         select_fold(stage1.run, 0, config.val_folds)
@@ -111,8 +111,8 @@ def check_ratios(stage1: Stage1) -> None:
     elif is_pruned and config.train_ratio != AUTO:
         flags["train_ratio"] = (config.train_ratio,)
     for flag, ratios in flags.items():
-        for ratio in ratios:
-            select_best(torch.zeros(len(worker_n)), worker_n, ratio, config.prune_scope, flag)
+        for ratio in ratios if config.prune_scope == "worker" else ():
+            check_share([len(shard) for shard in stage1.job.shards], ratio, flag)
 
 
 def write_node_view(stage1: Stage1, method: str) -> Path:

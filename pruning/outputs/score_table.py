@@ -1,7 +1,8 @@
 """Write scores.csv: a row for each training sample, with a column for each method and for each pruning.
 
-The file is made anew from the stored scores and the stages 2, so a later pruning adds its columns. Scores of a
-user's earlier code are gone, so the prunings by them have no column. Nor has one that ``auto`` has given up.
+The file is made anew from the stored scores and the stages 2, so a later pruning adds its columns. These are all
+numbers of the table by which it has chosen (choosing/sample_table.py). Scores of a user's earlier code
+are gone, so the prunings by them have no column. Nor has one that ``auto`` has given up.
 """
 
 from __future__ import annotations
@@ -14,8 +15,10 @@ from pathlib import Path
 from typing import Any
 
 import numpy as np
+import pandas as pd
 
 from decentralized.labels.record_store import read_record
+from decentralized.pruning.choosing.stored_tables import read_table
 from decentralized.pruning.stage2.folders import comparison_name
 from decentralized.scoring.formulas import has_two_formulas, strip_formula
 from decentralized.scoring.own_methods import strip_code
@@ -23,7 +26,7 @@ from decentralized.scoring.score_cache import list_unscored
 from decentralized.scoring.stage1 import Stage1
 from decentralized.storage.cleaned_files import find_latest, write_sparing_edits
 from decentralized.storage.folder_reader import RunFolder
-from decentralized.storage.pruning_sentences import has_fallen_back, spell_formula
+from decentralized.storage.pruning_sentences import get_selection, has_fallen_back, spell_formula
 from decentralized.storage.run_files import read_json, read_partition
 from decentralized.storage.score_files import is_outdated, read_scores, strip_digest
 from decentralized.training.storage.listed_copies import name_labels
@@ -32,6 +35,8 @@ from decentralized.visualization.reading.sample_scores import owners_of
 from decentralized.visualization.spreadsheet import encode_table
 
 SAMPLE_COLUMNS = ("id", "source", "worker", "label")  # with which the table begins
+OF_METHOD = ("score", "size", "influence", "influence_error", "is_harmful", "is_helpful", "is_wrong")
+OF_PRUNING = ("priority", "addition")
 
 
 def write_score_table(stage1: Stage1) -> Path:
@@ -80,11 +85,34 @@ def write_score_table(stage1: Stage1) -> Path:
             if comparison_path.is_file() and has_fallen_back(read_json(comparison_path)):
                 continue
             column = stage.path.name.replace(name, strip_code(name), 1).replace("stage2", "kept", 1)
+            selection, kept_digest = str(get_selection(pruning)), pruning.get("kept_digest", "")
+            if (table := read_table(stage1, strip_code(name), selection, kept_digest)) is not None:
+                is_unscored = table.index.isin(list_unscored(stage1, strip_code(name)).numpy())
+                add_reasons(columns, table, is_unscored, strip_code(name), column.removeprefix("kept_"))
             columns[column] = np.isin(ids, np.concatenate(read_partition(stage.path))).tolist()
     columns |= {name: [formula] * len(ids) for name, formula in formulas.items()}
 
     rows = [list(columns), *zip(*columns.values(), strict=True)]
     return write_sparing_edits(folder.score_table_path, encode_table(rows))
+
+
+def add_reasons(
+    columns: dict[str, Any], table: pd.DataFrame, is_unscored: np.ndarray, method: str, pruning: str
+) -> None:
+    """Add the columns by which a pruning has chosen, unless they are there. One that differs from an earlier column of
+    its name is named after the pruning."""
+    skipped = ["worker", "label", "is_kept"]
+    if table.has_weight.all():
+        skipped.append("has_weight")
+    if "priority" in table and table.priority.equals(table.score):
+        skipped.append("priority")
+    cells = table.drop(columns=skipped).astype(object)
+    cells.loc[is_unscored, "score"] = ""
+    for key, column in cells.reindex(columns["id"]).items():
+        values = column.where(column.notna(), "").tolist()
+        name = f"{key}_{pruning}" if key in OF_PRUNING else f"{key}_{method}" if key in OF_METHOD else str(key)
+        if key in OF_PRUNING or not any(values == columns[other] for other in columns if other.startswith(name)):
+            columns[f"{key}_{pruning}" if name in columns else name] = values
 
 
 @contextlib.contextmanager

@@ -9,7 +9,7 @@ small covers weight all samples alike, and keep the proportions of the classes (
 
 The constants were chosen on other seeds than those of docs/measurements/pruning-results.md.
 
-Legend: n samples of the data set, N workers, k samples of a worker, b samples of a block, F features, C classes.
+Legend: m training samples, N workers, k samples of a worker, b samples of a block, F features, C classes.
 """
 
 from __future__ import annotations
@@ -17,20 +17,13 @@ from __future__ import annotations
 from typing import NamedTuple
 
 import numpy as np
+import pandas as pd
 import torch
-from torch import Tensor
 
 from decentralized.data.tasks.multilabel import UNKNOWN
-from decentralized.data.tasks.task import Task
-from decentralized.labels.pruning_doubts import find_memorized, load_choice, suspect_labels
-from decentralized.pruning.rules.quotas import divide_places, group_samples, place_useless_samples
+from decentralized.pruning.rules.quotas import divide_places, group_samples
 from decentralized.pruning.rules.request import Request
-from decentralized.scoring.stage1 import Stage1
-from decentralized.storage.folder_reader import RunFolder
-from decentralized.training.core.new_labels import view_labels
-from decentralized.utils.digest import digest_json, digest_tensors
-from decentralized.utils.errors import UsageError
-from decentralized.utils.process.progress import bar, say_once
+from decentralized.utils.process.progress import say_once
 
 BLOCK = 2048  # samples that are compared with each other: a larger class is covered in interleaved parts
 LEVELS = 2**16  # of distances. They and the weights are whole numbers, so that sums are exact in any order.
@@ -55,76 +48,60 @@ class Candidates(NamedTuple):
     evenness: float = 0.0
 
 
-def keep_cover(request: Request) -> Tensor:
-    """Return the ids of the samples to keep: the beginning of each worker's cover."""
-    stage1, share = request.stage1, request.share
-    ranks_n = rank_samples(stage1, request.scores_n, request.scored, needs_typical(stage1, share))
-    return divide_places(stage1, ranks_n, share)
+def keep_cover(request: Request) -> pd.DataFrame:
+    """Keep the beginning of each worker's cover."""
+    return divide_places(request, rank_samples(request, needs_typical(request)))
 
 
-def needs_typical(stage1: Stage1, ratio: float) -> bool:
+def needs_typical(request: Request) -> bool:
     """Tell whether a cover weights all samples alike: few are kept, and the network memorizes the hard ones."""
-    if ratio >= SMALL_SHARE:
-        return False
-    memorized = find_memorized(stage1).sum() / len(stage1.job.train_ids)
-    if memorized < MEMORIZED:
+    memorized = request.samples.is_memorized.mean()
+    if request.ratio >= SMALL_SHARE or memorized < MEMORIZED:
         return False
     say_once(f"stage 1 has merely memorized {100 * memorized:.0f} % of its samples: a small cover ignores the scores")
     return True
 
 
-def rank_samples(stage1: Stage1, scores_n: Tensor, pruned: Stage1 | None = None, is_typical: bool = False) -> Tensor:
-    """Return numbers [n] whose highest are kept: the order of a cover, which is stored; -inf outside training."""
-    scored = pruned or stage1
-
-    def rank_by_cover() -> Tensor:
-        return torch.from_numpy(-place_in_covers(scored, scores_n.numpy(), suspect_labels(stage1), is_typical))
-
-    rule = ["typical"] if is_typical else []
-    digest = digest_json([scored.final_state, digest_tensors({"scores": scores_n}), *rule])
-    return load_choice(stage1, RunFolder(stage1.folder).locate_cover(digest[:12]), "ranks", rank_by_cover)
+def rank_samples(request: Request, is_typical: bool = False) -> np.ndarray:
+    """Return the priority [m] of each sample. It is the same for all shares."""
+    name = "cover by typical samples" if is_typical else "cover by weights"
+    return -request.remember(name, lambda: place_in_covers(request, is_typical))
 
 
-def place_in_covers(
-    stage1: Stage1, scores_n: np.ndarray, suspicion_n: np.ndarray, is_typical: bool = False
-) -> np.ndarray:
-    """Return the share [n] of its worker's samples from which on each one is kept."""
-    job, task = stage1.job, stage1.job.dataset.task
-    targets_n = task.encoded(job.dataset.targets_n)
-    shares_n = place_useless_samples(stage1, suspicion_n)
-    shards = [shard.numpy() for shard in job.shards]
-    sound = [np.flatnonzero(shares_n[shard] == 1) for shard in shards]
-    classes_n, quota_C, offsets_NC = group_samples(stage1, shares_n == 1)
-    with bar(len(job.train_ids), "covering the data", "sample", stage1.config.quiet) as ticks:
-        for k, (features_kF, outputs_kC) in enumerate(stage1.run.embed_shards()):
-            if len(ids_k := shards[k][sound[k]]):
-                embedded = features_kF[sound[k]], outputs_kC[sound[k]]
-                samples = describe_samples(task, *embedded, targets_n[ids_k], classes_n[ids_k], scores_n[ids_k])
-                if is_typical:
-                    samples = samples._replace(weights_k=np.ones(len(ids_k)), evenness=1.0)
-                shares_n[ids_k] = place_in_cover(samples, quota_C, offsets_NC[k])
-            ticks.update(len(shards[k]))
-    return shares_n
+def place_in_covers(request: Request, is_typical: bool = False) -> np.ndarray:
+    """Return the share [m] of its worker's samples from which on each one is kept. Wrong labels lie beyond 1, and
+    samples without weight at 3."""
+    samples, features_mF = request.samples, request.read_features()
+    shares_m = np.where(samples.has_weight, 1 + samples.suspicion, 3.0)
+    is_sound_m = shares_m == 1
+    classes_m, quota_C, offsets_NC = group_samples(request, is_sound_m)
+    for worker, rows in request.list_shards().items():
+        if len(rows_k := rows[is_sound_m[rows]]):
+            candidates = describe_samples(request, rows_k, features_mF[rows_k], classes_m[rows_k])
+            if is_typical:
+                candidates = candidates._replace(weights_k=np.ones(len(rows_k)), evenness=1.0)
+            shares_m[rows_k] = place_in_cover(candidates, quota_C, offsets_NC[worker])
+    return shares_m
 
 
 def describe_samples(
-    task: Task, features_kF: Tensor, outputs_kC: Tensor, targets_k: Tensor, classes_k: np.ndarray, scores_k: np.ndarray
+    request: Request, rows_k: np.ndarray, features_kF: np.ndarray, classes_k: np.ndarray
 ) -> Candidates:
-    """Return what a cover knows of the samples of a worker. Findings and values are part of where a sample lies."""
-    if not (features_kF.isfinite().all() and outputs_kC.isfinite().all()):
-        raise UsageError("the outputs of a worker are not finite, so no cover is found: train with a smaller --lr.")
-    errors_k = task.residuals(outputs_kC, targets_k).norm(dim=1).numpy()
-    weights_k = weigh_samples(scores_k, errors_k)
-    if task.one_class:
-        said = outputs_kC.softmax(1).numpy(), targets_k.numpy()
-        delays_k = delay_contradicted(*said)
-        return Candidates(features_kF.numpy(), classes_k, weights_k, delays_k, choose_evenness(*said))
-    labels_kC = view_labels(targets_k, task.kind).float()
-    if task.kind == "regression":
+    """Return what a cover knows of some samples of a worker. Targets other than classes are part of where one lies."""
+    samples = request.samples.iloc[rows_k]
+    errors_k = samples.error.to_numpy()
+    weights_k = weigh_samples(samples.score.to_numpy(), errors_k)
+    if request.targets_mC is None:
+        delays_k = delay_contradicted(samples.rival_lead.to_numpy())
+        evenness = choose_evenness(samples.probability.mean(), request.classes)
+        return Candidates(features_kF, classes_k, weights_k, delays_k, evenness)
+    labels_kC = torch.from_numpy(request.targets_mC[rows_k]).float()
+    if request.kind == "regression":
         labels_kC, delays_k = labels_kC.nan_to_num(), delay_outliers(errors_k)
     else:  # no delays: a model errs on most samples of a rare finding
         labels_kC, delays_k = labels_kC.where(labels_kC != UNKNOWN, 0.5), np.zeros(len(errors_k))
-    parts = [part / (float(part.var(0, correction=0).sum().sqrt()) or 1.0) for part in (features_kF, labels_kC)]
+    parts = [torch.from_numpy(features_kF), labels_kC]
+    parts = [part / (float(part.var(0, correction=0).sum().sqrt()) or 1.0) for part in parts]
     return Candidates(torch.cat(parts, 1).numpy(), classes_k, weights_k, delays_k)
 
 
@@ -134,9 +111,8 @@ def weigh_samples(scores_k: np.ndarray, errors_k: np.ndarray) -> np.ndarray:
     return LEAST_WEIGHT + sum((sizes_k / (sizes_k.mean() or 1.0)) ** POWER for sizes_k in sizes)
 
 
-def delay_contradicted(probabilities_kC: np.ndarray, labels_k: np.ndarray) -> np.ndarray:
+def delay_contradicted(lead_k: np.ndarray) -> np.ndarray:
     """Return delays [k]: 0 where the model agrees with a label, and up to 1, the further another class is ahead."""
-    lead_k = probabilities_kC.max(1) - probabilities_kC[np.arange(len(labels_k)), labels_k]
     return np.where(lead_k > 0, FIRST_DELAY + (1 - FIRST_DELAY) * lead_k, 0.0)
 
 
@@ -146,11 +122,11 @@ def delay_outliers(errors_k: np.ndarray) -> np.ndarray:
     return np.where(excess_k > 0, FIRST_DELAY + (1 - FIRST_DELAY) * excess_k.clip(max=1), 0.0)
 
 
-def choose_evenness(probabilities_kC: np.ndarray, labels_k: np.ndarray) -> float:
+def choose_evenness(mean_probability: float, classes: int) -> float:
     """Return how strictly all classes keep their proportional parts, from 0 to 1. A model that is still unsure follows
     the sizes of the classes, so more samples of those that it misses would only make it miss the others."""
-    own, chance = probabilities_kC[np.arange(len(labels_k)), labels_k].mean(), 1 / max(2, probabilities_kC.shape[1])
-    return float(np.clip((SURE - (own - chance) / (1 - chance)) / (SURE - UNSURE), 0, 1))
+    chance = 1 / max(2, classes)
+    return float(np.clip((SURE - (mean_probability - chance) / (1 - chance)) / (SURE - UNSURE), 0, 1))
 
 
 def place_in_cover(samples: Candidates, quota_C: np.ndarray, offset_C: np.ndarray) -> np.ndarray:

@@ -16,6 +16,8 @@ from typing import NamedTuple
 
 import numpy as np
 
+from decentralized.utils.registry import AUTO, Share
+
 FEWEST_KEPT = 5000  # samples; with fewer, or with fewer
 FEWEST_OF_CLASS = 400  # in the mean class, a cover is better
 CUT_FACTOR = 1.5  # the skipped share of the unlearned samples, over the removed share of all samples
@@ -25,27 +27,17 @@ NOISY = 0.03  # the label check's estimated share of wrong labels, from which al
 class Demand(NamedTuple):
     """Say how many samples a pruning keeps. An owner knows all of this without a further message."""
 
-    share: float
+    share: Share
     samples: int  # of all workers, before the pruning
     classes: int
-
-    @property
-    def kept_of_class(self) -> float:
-        """Return how many samples the mean class keeps."""
-        return self.share * self.samples / self.classes
-
-
-class Learning(NamedTuple):
-    """Hold what stage 1 has made of some samples."""
-
-    sizes_m: np.ndarray  # of their influence
-    margins_m: np.ndarray  # final ones; at most zero where it has not learned them
-    early_margins_m: np.ndarray  # the same without what a long training has memorized
 
 
 def is_large(demand: Demand) -> bool:
     """Return whether triage keeps the influential samples. Otherwise it keeps a cover."""
-    return demand.share * demand.samples >= FEWEST_KEPT and demand.kept_of_class >= FEWEST_OF_CLASS
+    if demand.share == AUTO:
+        return False
+    kept = demand.share * demand.samples
+    return kept >= FEWEST_KEPT and kept / demand.classes >= FEWEST_OF_CLASS
 
 
 def measure_sizes(influences_mG: np.ndarray) -> np.ndarray:

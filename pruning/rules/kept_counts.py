@@ -10,6 +10,7 @@ from collections.abc import Sequence
 import numpy as np
 
 from decentralized.storage.pruning_sentences import format_share
+from decentralized.utils.errors import UsageError, name_flag
 
 NOTABLE = 0.005  # the difference between two shares from which a line gives the true one
 
@@ -25,6 +26,16 @@ def count_kept(sizes_N: Sequence[int], share: float) -> list[int]:
     total = max(round(share * len(workers_m)), np.count_nonzero(sizes_N))
     kept_workers = workers_m[np.argsort(shares_m, kind="stable")[:total]]
     return np.bincount(kept_workers, minlength=len(sizes_N)).tolist()
+
+
+def check_share(sizes_N: Sequence[int], share: float, flag: str = "train_ratio") -> None:
+    """Refuse a share that would leave a worker with nothing. The smallest worker decides."""
+    size, worker = min((size, worker) for worker, size in enumerate(sizes_N) if size)
+    if round(share * size) == 0:
+        raise UsageError(
+            f"{name_flag(flag)} {share} would remove all {size} samples of worker {worker}: use at least "
+            f"{1 / size:.2g}, or --prune_scope global."
+        )
 
 
 def describe_true_share(share: float, kept: int, samples: int) -> str:

@@ -1,80 +1,101 @@
-"""Define the input of a selection, which is a function ``(Request) -> ids`` with a line in utils/registry.py.
+"""Define what a selection gets and returns. A simulation and a real owner both call :func:`select`.
 
-Legend: n samples of the data set, N workers.
+A selection is a function ``(Request) -> table`` with a line in utils/registry.py. It knows no run. The table has a row
+for each training sample, and its index is the sample's id. pruning/choosing/sample_table.py lists the columns.
+
+Legend: m rows of the table, N workers, F features, C outputs.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
+from typing import NamedTuple
 
 import numpy as np
-import torch
-from torch import Tensor
+import pandas as pd
 
 from decentralized.pruning.rules.kept_counts import count_kept
-from decentralized.scoring.stage1 import Stage1
-from decentralized.utils.errors import UsageError, name_flag
+from decentralized.utils.registry import AUTO, Share, get_selection_entry, import_place
+
+
+class ShortTrainings(NamedTuple):
+    """Let a selection train ``times`` times. ``train`` gets the table with ``is_kept`` and ``priority``. It returns the
+    features [m, F] and the errors [m] of all samples under the new models of their workers."""
+
+    times: int
+    train: Callable[[pd.DataFrame], tuple[np.ndarray, np.ndarray]]
 
 
 @dataclass(frozen=True)
 class Request:
-    """Ask for the ids of the training samples to keep, ascending."""
+    """Ask which rows of a table to keep."""
 
-    stage1: Stage1
-    scored: Stage1  # the run of the scores: stage 1, or what earlier --prune_steps have left of it
-    method: str
-    scores_n: Tensor  # by id; a positive score means that the sample helps
-    share: float  # of stage 1's training samples
+    samples: pd.DataFrame
+    share: Share  # of the samples before any pruning
+    sizes_N: Sequence[int]  # of all workers before any pruning, also of those whose rows another owner has
+    selection: str = "top"
+    is_global: bool = False  # the share applies to all samples together, and not to each worker
+    fewest: int = 1  # samples that a worker keeps of its share
+    may_empty_workers: bool = False
+    seed: int = 0
+    kind: str = "classification"  # of the task
+    classes: int = 1
+    targets_mC: np.ndarray | None = None  # of regression and multi-label tasks
+    features: Callable[[], np.ndarray] | None = None  # computes the inputs [m, F] of the last layer
+    trainings: ShortTrainings | None = None
+    # Returns a costly array by its name, and may store it. The name must say all that it needs beyond the table.
+    remember: Callable[[str, Callable[[], np.ndarray]], np.ndarray] = lambda name, compute: compute()
 
     @property
-    def counts_N(self) -> list[int]:
-        """Return how many samples each worker keeps under ``--prune_scope worker``."""
-        return count_kept_by_worker(self.stage1, self.share)
+    def ratio(self) -> float:
+        """Return the share as a number. Only triage accepts ``auto``."""
+        assert self.share != AUTO
+        return self.share
 
-    def keep_highest(self, ranks_n: Tensor) -> Tensor:
-        """Return the share of the samples with the highest ranks, under either ``--prune_scope``."""
-        ranks_n = ranks_n.where(self.scored.run.worker_of_n.cpu() >= 0, -torch.inf)
-        worker_n, scope = self.stage1.run.worker_of_n.cpu(), self.stage1.config.prune_scope
-        return select_best(ranks_n, worker_n, self.share, scope, counts_N=self.counts_N)
+    @property
+    def counts_N(self) -> np.ndarray:
+        """Return how many samples each worker keeps, unless the scope is global."""
+        return np.maximum(count_kept(self.sizes_N, self.ratio), self.fewest)
+
+    def read_features(self) -> np.ndarray:
+        """Return the features [m, F] of the samples."""
+        assert self.features is not None
+        return self.features()
+
+    def list_shards(self) -> dict[int, np.ndarray]:
+        """Return the rows of each worker."""
+        return dict(self.samples.groupby("worker").indices)
+
+    def keep(self, is_kept_m: np.ndarray) -> pd.DataFrame:
+        """Return the table with the column ``is_kept``."""
+        return self.samples.assign(is_kept=is_kept_m)
+
+    def keep_highest(self, priorities_m: np.ndarray | pd.Series) -> pd.DataFrame:
+        """Return the table with the columns ``priority`` and ``is_kept``. Of equal samples, the lower id stays."""
+        table = self.samples.assign(priority=priorities_m)
+        if self.is_global:
+            return keep_together(table, round(self.ratio * sum(self.sizes_N)))
+        ranked = sort_by_priority(table)
+        return table.assign(is_kept=ranked.groupby("worker").cumcount() < self.counts_N[ranked.worker])
 
 
-def count_kept_by_worker(stage1: Stage1, share: float) -> list[int]:
-    """Return how many samples each worker keeps under ``--prune_scope worker``."""
-    return count_kept([len(shard) for shard in stage1.job.shards], share)
+def select(request: Request) -> pd.DataFrame:
+    """Return the table with the column ``is_kept``, and with the ``priority`` of a selection that ranks."""
+    return import_place(get_selection_entry(request.selection).function)(request)
 
 
-def select_best(
-    scores_n: Tensor,
-    worker_of_n: Tensor,
-    ratio: float,
-    scope: str = "worker",
-    flag: str = "train_ratio",
-    counts_N: Sequence[int] | None = None,
-) -> Tensor:
-    """Return the ids of the samples to keep, ascending: the highest-scored ``ratio`` of each worker, or of all samples
-    together (then every worker keeps its best one at least). ``counts_N`` replaces each worker's own rounding.
+def sort_by_priority(table: pd.DataFrame) -> pd.DataFrame:
+    """Return the rows in the order in which they are kept."""
+    return table.iloc[np.lexsort((table.index, -table.priority))]
 
-    Raises :class:`UsageError` where a worker would be left with nothing; it names the ``flag`` of the ratio.
-    """
-    ids = (worker_of_n >= 0).nonzero()[:, 0]
-    workers = worker_of_n[ids]
-    # Descending by score, then by id: ties do not depend on the sort.
-    order = torch.from_numpy(np.lexsort((ids.numpy(), -scores_n[ids].numpy())))
-    is_kept = torch.zeros(len(ids), dtype=torch.bool)
-    numbers, sizes = workers.unique(return_counts=True)
-    for k in numbers[sizes.argsort(stable=True)].tolist():  # the smallest first: a share that suits it suits all
-        own = order[workers[order] == k]
-        count = round(ratio * len(own)) if scope == "worker" else 1
-        if count == 0:
-            raise UsageError(
-                f"{name_flag(flag)} {ratio} would remove all {len(own)} samples of worker {k}: use at least "
-                f"{1 / len(own):.2g}, or --prune_scope global."
-            )
-        if counts_N and scope == "worker":
-            count = counts_N[k]
-        is_kept[own[:count]] = True
-    if scope == "global":
-        others = order[~is_kept[order]]
-        is_kept[others[: max(0, round(ratio * len(ids)) - int(is_kept.sum()))]] = True
-    return ids[is_kept]
+
+def keep_together(table: pd.DataFrame, count: int) -> pd.DataFrame:
+    """Return the table with ``is_kept`` for the first sample of each worker, and for the next ones up to ``count``."""
+    is_first = ~sort_by_priority(table).worker.duplicated()
+    return table.assign(is_kept=is_first | ((~is_first).cumsum() <= count - is_first.sum()))
+
+
+def list_kept(table: pd.DataFrame) -> np.ndarray:
+    """Return the ids of the kept samples, ascending."""
+    return np.sort(table.index[table.is_kept])

@@ -4,18 +4,16 @@ It removes the hardest samples, divides the range of the other scores into strat
 the authors' code, the hardest samples are those with the lowest margins, whichever score forms the strata. Where there
 are no margins, as in regression, they are those with the largest absolute scores.
 
-Legend: n samples of the data set, k samples of a worker.
+Legend: m training samples, k samples of a worker.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable
 
 import numpy as np
-import torch
-from torch import Tensor
+import pandas as pd
 
-from decentralized.labels.margins import load_margins
 from decentralized.pruning.rules.request import Request
 from decentralized.utils.random import numpy_rng
 
@@ -25,33 +23,33 @@ STRATA = 50  # as in the paper
 CUTOFFS = {0.1: 0.3, 0.2: 0.1, 0.3: 0.1, 0.5: 0.0}
 
 
-def keep_by_ccs(request: Request) -> Tensor:
-    """Return the ids of the samples to keep."""
-    stage1 = request.stage1
-    has_margins = stage1.job.dataset.task.one_class and choose_cutoff(request.share) > 0
-    margins_n = load_margins(stage1) if has_margins else None
-    shards = request.scored.job.shards
-    return keep_strata(shards, request.counts_N, request.scores_n.numpy(), stage1.config.seed, margins_n)
+def keep_by_ccs(request: Request) -> pd.DataFrame:
+    """Keep an even draw from the strata of the scores."""
+    samples, shards = request.samples, request.list_shards()
+    has_margins = "mean_margin" in samples and choose_cutoff(request.ratio) > 0
+    margins_m = samples.mean_margin.to_numpy() if has_margins else None
+    counts = request.counts_N[list(shards)].tolist()
+    rows = keep_strata(shards.values(), counts, samples.score.to_numpy(), request.seed, margins_m)
+    return request.keep(np.isin(np.arange(len(samples)), rows))
 
 
 def keep_strata(
-    shards: Sequence[Tensor], counts: Sequence[int], scores_n: np.ndarray, seed: int,
-    margins_n: np.ndarray | None = None, cutoff: float | None = None,
-) -> Tensor:  # fmt: skip
-    """Return the ids that the workers keep, so many of each shard. ``cutoff``: by default from CUTOFFS."""
+    shards: Iterable[np.ndarray], counts: Iterable[int], scores_m: np.ndarray, seed: int,
+    margins_m: np.ndarray | None = None, cutoff: float | None = None,
+) -> np.ndarray:  # fmt: skip
+    """Return the rows that the workers keep, so many of each shard. ``cutoff``: by default from CUTOFFS."""
     generator = numpy_rng(seed, "ccs")
     kept = []
-    for shard, count in zip(shards, counts, strict=True):
-        hard_share = choose_cutoff(count / len(shard)) if cutoff is None else cutoff
-        if margins_n is None:
-            ids_k = generator.permutation(shard.numpy())  # so that ties fall at random
-            by_size_k = ids_k[np.argsort(np.abs(scores_n[ids_k]), kind="stable")]
-            easy = by_size_k[: len(shard) - int(hard_share * len(shard))]
-            kept.append(easy[draw_from_strata(scores_n[easy], count, generator)])
+    for shard_k, count in zip(shards, counts, strict=True):
+        hard_share = choose_cutoff(count / len(shard_k)) if cutoff is None else cutoff
+        if margins_m is None:
+            rows_k = generator.permutation(shard_k)  # so that ties fall at random
+            by_size_k = rows_k[np.argsort(np.abs(scores_m[rows_k]), kind="stable")]
+            easy = by_size_k[: len(shard_k) - int(hard_share * len(shard_k))]
+            kept.append(easy[draw_from_strata(scores_m[easy], count, generator)])
         else:
-            ids_k = shard.numpy()
-            kept.append(ids_k[draw_evenly(margins_n[ids_k], count, hard_share, generator, scores_n[ids_k])])
-    return torch.from_numpy(np.sort(np.concatenate(kept)))
+            kept.append(shard_k[draw_evenly(margins_m[shard_k], count, hard_share, generator, scores_m[shard_k])])
+    return np.sort(np.concatenate(kept))
 
 
 def choose_cutoff(kept_share: float) -> float:

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from torch import Tensor
+import pandas as pd
 
 from decentralized.pruning.rules.request import Request
 
 
-def keep_top(request: Request) -> Tensor:
-    """Return the ids of the samples to keep."""
-    return request.keep_highest(request.scores_n)
+def keep_top(request: Request) -> pd.DataFrame:
+    """Keep the highest scores."""
+    return request.keep_highest(request.samples.score)

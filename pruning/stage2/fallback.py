@@ -12,7 +12,7 @@ from typing import NamedTuple
 
 import numpy as np
 
-from decentralized.utils.statistics import paired_interval
+from decentralized.pruning.stage2.paired_results import compare_counts
 
 
 class ValidationSums(NamedTuple):
@@ -38,6 +38,5 @@ def should_fall_back(sums: ValidationSums) -> bool:
     samples, won, lost = round(sums.samples), round(sums.won), round(sums.lost)
     if not samples or sums.stage2_loss <= sums.stage1_loss:
         return False
-    differences_v = np.repeat([1, -1, 0], [won, lost, samples - won - lost])
-    _, least_gain, _ = paired_interval(differences_v > 0, differences_v < 0)
+    _, least_gain, _ = compare_counts(won, lost, samples)
     return not least_gain > 0

@@ -14,7 +14,6 @@ import dataclasses
 from pathlib import Path
 from typing import Any
 
-from decentralized.pruning.choosing.selections import choose_selection
 from decentralized.pruning.stage2.stage2_record import (
     WITHOUT_SHARE,
     Origin,
@@ -26,6 +25,7 @@ from decentralized.pruning.stage2.stage2_record import (
 )
 from decentralized.pruning.stage2.stage2_settings import read_basis
 from decentralized.scoring.own_methods import digest_method, label_method, strip_code
+from decentralized.scoring.selections import choose_selection
 from decentralized.scoring.stage1 import FinishedRun, Stage1
 from decentralized.storage.folder_reader import RunFolder
 from decentralized.storage.run_files import read_json, write_json

@@ -10,10 +10,12 @@ import dataclasses
 from typing import Any
 
 import numpy as np
+import pandas as pd
 import torch
 
 from decentralized.labels.checked_run import prepare_check
 from decentralized.pruning.stage2.fallback import ValidationSums, sum_validation
+from decentralized.pruning.stage2.paired_results import compare
 from decentralized.pruning.stage2.stage2_run import Trained
 from decentralized.pruning.stage2.stage2_settings import configure_stage2
 from decentralized.scoring.stage1 import FinishedRun, read_final_state
@@ -21,7 +23,6 @@ from decentralized.storage.folder_reader import RunFolder
 from decentralized.storage.run_files import read_json
 from decentralized.training.setup.build import build
 from decentralized.utils.errors import UsageError
-from decentralized.utils.statistics import paired_interval
 from decentralized.workers.evaluation import compute_outputs, losses_of_each
 
 
@@ -57,7 +58,7 @@ def compare_losses(before_m: np.ndarray, after_m: np.ndarray) -> dict[str, Any]:
     """Return what a comparison says of the test loss on all samples, and of that of the new model."""
     return {
         "test_losses": [float(before_m.mean()), float(after_m.mean())],
-        "loss_change": paired_interval(after_m, before_m, largest=None),
+        "loss_change": compare(pd.DataFrame({"loss": after_m}), pd.DataFrame({"loss": before_m}))["loss"],
     }
 
 

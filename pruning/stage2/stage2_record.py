@@ -12,10 +12,10 @@ from typing import Any, NamedTuple
 from torch import Tensor
 
 from decentralized.labels.record_store import load_record
-from decentralized.pruning.choosing.selections import label_selection
 from decentralized.pruning.stage2.continuation import describe_start
 from decentralized.pruning.stage2.distillation import list_soft_labels
 from decentralized.scoring.own_methods import describe_formula
+from decentralized.scoring.selections import label_selection
 from decentralized.scoring.stage1 import FinishedRun, Stage1
 from decentralized.storage.pruning_sentences import CLEANINGS, UNSCORED
 from decentralized.storage.score_files import describe_weights

@@ -13,16 +13,18 @@ from pathlib import Path
 from typing import Any
 
 import numpy as np
+import pandas as pd
 
 from decentralized.data.tasks.task import Task
 from decentralized.labels.checked_run import prepare_check
 from decentralized.labels.record_store import load_record
 from decentralized.labels.refit.picked_checks import has_picked_checks
-from decentralized.pruning.rules.stored_harm import explain_missing_harm
-from decentralized.pruning.rules.triage import list_rules
+from decentralized.pruning.choosing.sample_table import list_rules
+from decentralized.pruning.choosing.stored_harm import explain_missing_harm, ignores_sign
 from decentralized.pruning.stage2.fallback import should_fall_back
 from decentralized.pruning.stage2.folders import comparison_name, find_stage2, label_judge
 from decentralized.pruning.stage2.losing_groups import find_losers, list_missed_classes
+from decentralized.pruning.stage2.paired_results import compare
 from decentralized.pruning.stage2.sample_results import (
     compare_losses,
     measure_test_losses,
@@ -75,7 +77,7 @@ def compare_stages(
     if run_dir != stage1.run_dir and resolve_course(stage1).is_continued:  # its time comes on top of stage 1's
         difference["seconds"] = summary["seconds"]
     predictions = read_both_predictions(task, stage1.run_dir, run_dir)
-    over_stage1 = predictions and measure_lead(task, *reversed(predictions))
+    over_stage1 = predictions and compare_predictions(task, *predictions)
     over_random = None if control_dir is None else measure_difference(task, run_dir, control_dir)
     over_equal_steps = equal_steps and measure_difference(task, run_dir, equal_steps[1])
     unpruned = equal_steps if stage1.config.has_other_network else (before, stage1.run_dir)
@@ -128,6 +130,8 @@ def compare_stages(
     if isinstance(stage1, Stage1) and method not in UNSCORED and ratio != 1:
         record |= list_rules(stage1, [str(stage1.config.prunes_by)], [ratio])
         record |= explain_missing_harm(stage1, method, ratio)
+        if ignores_sign(stage1, str(stage1.config.prunes_by), ratio):
+            record["is_by_magnitude"] = True
         if has_joint_causes(record):
             record["control_flags"] = list_control_flags(stage1, ratio)
         if doubt := doubt_pruning_scores(stage1, method):
@@ -223,7 +227,15 @@ def measure_difference(task: Task, run_dir: Path, other_dir: Path) -> Interval |
     """Return the first metric of one run minus that of another, with an interval over the test samples; None where
     their predictions cannot be compared."""
     predictions = read_both_predictions(task, other_dir, run_dir)
-    return predictions and measure_lead(task, *reversed(predictions))
+    return predictions and compare_predictions(task, *predictions)
+
+
+def compare_predictions(task: Task, targets_m: np.ndarray, other_m: np.ndarray, new_m: np.ndarray) -> Interval:
+    """Return the lead of the new predictions in the first metric. Unlike an accuracy, most metrics are no sums."""
+    if not task.one_class:
+        return measure_lead(task, new_m, other_m, targets_m)
+    new, other = (pd.DataFrame({"is_right": predicted_m == targets_m}) for predicted_m in (new_m, other_m))
+    return compare(new, other)["is_right"]
 
 
 def read_both_predictions(task: Task, run_dir: Path, other_dir: Path) -> Predictions | None:

@@ -11,7 +11,7 @@ from sklearn.datasets import load_digits
 
 import decentralized as dl
 from decentralized import main, main_pruned
-from decentralized.pruning.rules.request import select_best
+from decentralized.pruning.rules.kept_counts import check_share
 from decentralized.scoring import score_cache, stage1
 from decentralized.storage.score_files import read_scores
 from decentralized.training import grid_plan
@@ -191,7 +191,7 @@ def test_another_stage_2_stands_beside_the_first(pruned_run, copy_run, tmp_path,
 
 def test_the_advised_share_suits_the_smallest_worker():
     with pytest.raises(UsageError, match="worker 1: use at least 0.25,"):
-        select_best(torch.zeros(44), torch.tensor([0] * 40 + [1] * 4), 0.01)
+        check_share([40, 4], 0.01)
 
 
 def test_a_retrained_ridge_regression_is_solved(tmp_path):

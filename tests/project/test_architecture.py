@@ -28,7 +28,7 @@ FOLDERS = """
     training/measuring training/remote training scoring
     visualization/drawing visualization/reading visualization/plots visualization/report visualization
     labels labels/refit labels/returned
-    pruning/rules pruning/stage2 pruning/choosing pruning/outputs pruning pruning/jobs experiments
+    pruning/rules pruning/choosing pruning/stage2 pruning/outputs pruning pruning/jobs experiments
     valuation homogeneous/report homogeneous ledger/signing ledger/checking ledger/payment ledger
     federated federated/app
     peers/links peers/exchange peers/agreement peers/learning peers/private peers/pruning peers
@@ -48,8 +48,7 @@ APPLICATIONS = ("valuation", "homogeneous", "ledger", "federated", "peers")  # t
 LAYER_OF_FILE = {  # files that lie where readers look for them, and count as part of another folder
     "main.py": "decentralized", "main_pruned.py": "decentralized", "utils/args.py": "utils/config",
     "utils/influence.py": "attribution", "visualization/plot_utils.py": "visualization/plots",
-    "pruning/choosing/selections.py": "scoring",  # Stage1.selection asks it
-    "pruning/choosing/kept_samples.py": "pruning/stage2",
+    "pruning/choosing/kept_samples.py": "pruning/stage2", "pruning/choosing/ratio_choice.py": "pruning/stage2",
     "peers/upgrade.py": "peers/links", "peers/owner_state.py": "peers/exchange",  # the steps of a team ask them
     "decentralized/module_finder.py": "utils",  # python -m needs it before any package
 }  # fmt: skip
@@ -155,6 +154,11 @@ def test_imports_flow_one_way():
             if name.startswith("tests") or (name in MODULES and not may_import(user, MODULES[name])):
                 wrong.append(f"{user} imports {name}")
     assert not wrong, "\n".join(wrong)
+
+
+def test_selections_see_no_run():
+    seen = {name.split(".")[0] for path in ROOT.glob("pruning/rules/*.py") for name in imports(path, types=True)}
+    assert not seen & {"training", "scoring", "labels", "workers"}
 
 
 def test_folders_say_what_belongs_there():

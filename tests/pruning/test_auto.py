@@ -11,7 +11,7 @@ from torch import nn
 import decentralized as dl
 from decentralized import main, main_pruned
 from decentralized.pruning.choosing.kept_samples import select_kept_samples
-from decentralized.pruning.rules.triage import gather_evidence
+from decentralized.pruning.choosing.sample_table import make_request
 from decentralized.scoring.stage1 import open_stage1
 from decentralized.storage.run_files import read_partition
 from decentralized.utils.config.parser import parse
@@ -19,6 +19,7 @@ from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.errors import UsageError
 from decentralized.visualization.runs import find_runs
 from tests.command import arguments, load, prune, refused, summary
+from tests.pruning.tables import choose_for_auto
 
 LEARNED = "--max_train 700 --epochs 12 --eval_every 1000".split()
 PAIRS = [*LEARNED, "--flip_labels", "0.2", "--flip_kind", "pairs"]
@@ -90,22 +91,24 @@ def test_every_share_is_a_prefix(confused, scope):
     assert all(small < large for small, large in zip(kept, kept[1:], strict=False))
 
 
+def tabulate(stage1, method):
+    return make_request(stage1, method, stage1.scores(method)[0], "auto", "triage").samples
+
+
 def test_other_methods_get_the_counts_and_difficulties_get_none(confused):
-    by_if, by_chance, by_el2n = (
-        gather_evidence(confused, confused, name, confused.scores(name)[0]) for name in ("if", "random_scores", "el2n")
-    )
-    assert by_chance.is_harmful_m.sum() == by_if.is_harmful_m.sum()
-    assert by_chance.is_helpful_m.sum() == by_if.is_helpful_m.sum() > 0
-    assert by_chance.scores_m[by_chance.is_harmful_m].max() <= by_chance.scores_m[~by_chance.is_harmful_m].min()
-    assert not by_el2n.is_harmful_m.any() and not by_el2n.is_helpful_m.any()
+    by_if, by_chance, by_el2n = (tabulate(confused, name) for name in ("if", "random_scores", "el2n"))
+    assert by_chance.is_harmful.sum() == by_if.is_harmful.sum()
+    assert by_chance.is_helpful.sum() == by_if.is_helpful.sum() > 0
+    assert by_chance.score[by_chance.is_harmful].max() <= by_chance.score[~by_chance.is_harmful].min()
+    assert not by_el2n.is_harmful.any() and not by_el2n.is_helpful.any()
 
 
 @pytest.mark.parametrize("method", ["if", "random_scores"])
 def test_a_class_without_validation_samples_does_not_harm(confused, method):
     val_ids = confused.job.val_ids
     with confused.run.judged_by(val_ids[confused.job.dataset.targets_n[val_ids] != 0]):
-        evidence = gather_evidence(confused, confused, method, confused.scores(method)[0])
-    assert evidence.is_harmful_m.any() and not evidence.is_harmful_m[evidence.labels_m == 0].any()
+        evidence = tabulate(confused, method)
+    assert evidence.is_harmful.any() and not evidence.is_harmful[evidence.label == 0].any()
 
 
 @pytest.mark.slow
@@ -155,10 +158,10 @@ def test_if_nothing_goes_stage_1_stands_for_stage_2(tmp_path, capsys):
 
 @pytest.mark.slow
 def test_seeds_of_which_only_some_lose_samples_have_one_comparison(tmp_path, monkeypatch):
-    def keep_sound(stage1, *_):
+    def keep_sound(stage1):
         return stage1.job.train_ids[20 * stage1.config.seed :]
 
-    monkeypatch.setattr("decentralized.pruning.choosing.kept_samples.keep_sound", keep_sound)
+    choose_for_auto(monkeypatch, keep_sound)
     folder = prune(tmp_path, *AUTO, "--seeds", "2", "--plots")
     assert load(folder / "comparison_if_auto.json")["runs"]["stage2"] == ["seed-0/stage1", "seed-1/stage2_if_auto"]
     unpruned, pruned, control = find_runs(folder)

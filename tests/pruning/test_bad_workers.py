@@ -7,8 +7,7 @@ import pandas as pd
 import pytest
 import torch
 
-from decentralized.pruning.choosing import kept_samples
-from decentralized.pruning.rules import cover
+from decentralized.pruning.choosing import kept_samples, sample_table
 from decentralized.storage.run_files import read_partition
 from decentralized.training.protocols import load_protocol
 from decentralized.training.setup.build import build
@@ -33,7 +32,7 @@ def test_the_output_counts_the_labels_that_stay_and_its_advice_removes_them(tmp_
 @pytest.mark.slow
 @pytest.mark.parametrize(("protocol", "least"), [("gossip", 0), ("fedavg", 1)])
 def test_the_kept_share_is_divided_by_the_sound_samples(tmp_path, monkeypatch, protocol, least):
-    for module in cover, kept_samples:
+    for module in sample_table, kept_samples:
         monkeypatch.setattr(module, "suspect_labels", lambda stage1: (stage1.run.worker_of_n == 1).double().numpy())
     flags = "--pruning_algorithm if --train_ratio 0.4 --prune_scope global --selection cover --no-control"
     folder = prune(tmp_path, *flags.split(), "--protocol", protocol, "--plots", str(least == 0))

@@ -15,7 +15,6 @@ from decentralized import main, main_pruned
 from decentralized.data.core.batches import Samples
 from decentralized.experiments.cell_prunings import Prunings
 from decentralized.labels.checked_run import choose_judging_rounds
-from decentralized.pruning.choosing import kept_samples
 from decentralized.pruning.choosing.kept_samples import select_kept_samples
 from decentralized.pruning.stage2 import continuation, stage2_course
 from decentralized.pruning.stage2.stage2_settings import configure_stage2
@@ -26,6 +25,7 @@ from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.registry import TOPOLOGIES
 from decentralized.visualization.plot_utils import draw_stage_losses
 from tests.command import Killed, arguments, kill_in_round, load, metrics, prune, refused, same_tensors, summary
+from tests.pruning.tables import choose_for_auto
 from tests.runs import digits_job
 
 CONTINUE = ("--stage2_from", "stage1")
@@ -139,14 +139,14 @@ def test_the_start_of_another_network_is_refused(continued, tmp_path, capsys):
 
 
 def test_nothing_is_trained_if_nothing_goes(tmp_path, monkeypatch):
-    monkeypatch.setattr(kept_samples, "keep_sound", lambda stage1, *_: stage1.job.train_ids)
+    choose_for_auto(monkeypatch, lambda stage1: stage1.job.train_ids)
     assert not list(prune(tmp_path, *AUTO, *CONTINUE).glob("stage2*"))
 
 
 @pytest.mark.fast_cases(1)
 @pytest.mark.parametrize("flags", [AUTO, ("--wrong_labels", "drop")])
 def test_given_epochs_are_trained_once_if_nothing_goes(tmp_path, monkeypatch, capsys, flags):
-    monkeypatch.setattr(kept_samples, "keep_sound", lambda stage1, *_: stage1.job.train_ids)
+    choose_for_auto(monkeypatch, lambda stage1: stage1.job.train_ids)
     run = prune(tmp_path, *flags, *CONTINUE, "--stage2_epochs", "2")
     comparison = load(run / "comparison.json")
     assert comparison["saved"] == {"samples": [300, 300], "rounds": [6, 6]}
@@ -246,10 +246,10 @@ def test_a_retraining_of_a_continued_stage_says_where_it_starts(continued, copy_
 
 @pytest.mark.slow
 def test_a_seed_that_loses_nothing_stays_at_its_result(tmp_path, monkeypatch):
-    def keep_sound(stage1, *_):
+    def keep_sound(stage1):
         return stage1.job.train_ids[50 * stage1.config.seed :]
 
-    monkeypatch.setattr("decentralized.pruning.choosing.kept_samples.keep_sound", keep_sound)
+    choose_for_auto(monkeypatch, keep_sound)
     run = prune(tmp_path, *AUTO, *CONTINUE, "--epochs", "8", "--seeds", "2")
     comparison = load(run / "comparison.json")
     assert comparison["saved"]["rounds"] == [24, 6] and comparison["over_equal_steps"]

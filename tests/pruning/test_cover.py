@@ -57,7 +57,7 @@ def test_copies_go_first():
 
 def test_the_more_a_sample_is_contradicted_the_later_it_is_kept():
     probabilities = np.array([[0.9, 0.1]] * 98 + [[0.45, 0.55], [0.05, 0.95]])
-    delays = delay_contradicted(probabilities, np.zeros(100, int))
+    delays = delay_contradicted(probabilities.max(1) - probabilities[:, 0])
     points = np.random.default_rng(0).normal(size=(100, 2))
     points[98:] = [[30, 0], [0, 30]]  # which a plain cover takes at once
     assert place(points)[98:].max() < 0.1
@@ -80,7 +80,7 @@ def test_a_rare_class_keeps_its_part_though_it_is_dull_light_and_contradicted(sh
 
 def test_under_an_unsure_model_all_classes_keep_their_parts():
     classes = np.repeat([0, 1], 100)
-    sure, unsure = (cover.choose_evenness(np.where(np.eye(2)[classes], p, 1 - p), classes) for p in (0.9, 0.45))
+    sure, unsure = (cover.choose_evenness(p, classes=2) for p in (0.9, 0.45))
     samples = Candidates(np.random.default_rng(0).normal(size=(200, 3)), classes, 1.0 + 30 * classes, np.zeros(200))
     shares = [place_in_cover(samples._replace(evenness=one), np.full(2, 0.5), np.zeros(2)) for one in (sure, unsure)]
     by_gain, even = (classes[one < 0.3].mean() for one in shares)

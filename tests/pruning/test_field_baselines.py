@@ -39,8 +39,8 @@ def test_forgetting_counts_events_and_ranks_what_is_never_learned_highest():
 
 def test_ccs_drops_the_hardest_and_spreads_over_the_other_scores():
     scores_n = np.linspace(0, 1, 1000) ** 3
-    ids = keep_strata([torch.arange(1000)], [100], scores_n, seed=0)
-    assert len(ids.unique()) == 100 and ids.max() < 700
+    ids = keep_strata([np.arange(1000)], [100], scores_n, seed=0)
+    assert len(set(ids)) == 100 and ids.max() < 700
     assert np.histogram(scores_n[ids], bins=5, range=(0, scores_n[699]))[0].tolist() == [20] * 5
 
 

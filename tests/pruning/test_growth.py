@@ -8,6 +8,7 @@ import torch
 from sklearn.datasets import load_digits
 
 from decentralized import main_pruned
+from decentralized.pruning.choosing import short_trainings as brief
 from decentralized.pruning.rules import growth
 from decentralized.storage.run_files import read_partition
 from decentralized.workers.worker_vision import Fleet
@@ -28,13 +29,13 @@ def list_kept(run):
 def short_trainings(monkeypatch):
     """Record the ids of the samples that each short training gets."""
     seen = []
-    train_briefly = growth.train_briefly
+    train_briefly = brief.train_briefly
 
     def record(stage1, kept_ids, *others):
         seen.append(set(kept_ids.tolist()))
         return train_briefly(stage1, kept_ids, *others)
 
-    monkeypatch.setattr(growth, "train_briefly", record)
+    monkeypatch.setattr(brief, "train_briefly", record)
     return seen
 
 
@@ -111,23 +112,22 @@ def test_an_interrupted_growth_repeats_no_addition_and_keeps_the_same_samples(tm
     expected = read_kept(prune(tmp_path, *GROW, name="whole") / GROWN)
     uninterrupted = short_trainings.copy()
     short_trainings.clear()
-    find_additions = growth.find_additions
+    choose_additions = growth.choose_additions
 
     def die_in_third_addition(*given):
         if len(short_trainings) == 3:
             raise Killed
-        return find_additions(*given)
+        return choose_additions(*given)
 
     with monkeypatch.context() as patch, pytest.raises(Killed):
-        patch.setattr(growth, "find_additions", die_in_third_addition)
+        patch.setattr(growth, "choose_additions", die_in_third_addition)
         prune(tmp_path, *GROW)
     short_trainings.clear()
     folder = prune(tmp_path, *GROW, "--resume")
     assert read_kept(folder / GROWN) == expected and short_trainings == uninterrupted[2:]
 
-    (stored,) = folder.glob("influence/growth-*")
-    stored.write_bytes(b"damaged")
-    assert read_kept(prune(tmp_path, *GROW, "--overwrite") / GROWN) == expected
+    min(folder.glob("influence/growth-*")).write_bytes(b"damaged")
+    assert read_kept(prune(tmp_path, *GROW, "--resume") / GROWN) == expected
 
 
 @pytest.mark.slow
@@ -220,7 +220,7 @@ def test_a_program_hears_of_growing_and_of_its_cost(tmp_path, capsys):
 
 @pytest.mark.slow
 def test_the_cover_chooses_where_a_short_training_diverges(tmp_path, monkeypatch, capsys):
-    monkeypatch.setattr(growth, "train_briefly", lambda stage1, *_: torch.full_like(stage1.run.final(), torch.nan))
+    monkeypatch.setattr(brief, "train_briefly", lambda stage1, *_: torch.full_like(stage1.run.final(), torch.nan))
     folder = prune(tmp_path, *GROW)
     assert capsys.readouterr().err.count("a short training diverged") == 1
     assert read_kept(folder / GROWN) == read_kept(prune(tmp_path, *COVER) / "stage2_if_0.3_cover")

@@ -12,7 +12,7 @@ from sklearn.linear_model import LogisticRegression
 
 from decentralized.attribution import harm
 from decentralized.attribution.harm import Harm, compute_t, find_harmful_samples, mark_by_scores
-from decentralized.pruning.rules.stored_harm import examine_run
+from decentralized.pruning.choosing.stored_harm import examine_run
 from decentralized.scoring.stage1 import open_stage1
 from decentralized.utils.config.parser import parse
 from decentralized.utils.config.pruning_flags import PruningConfig

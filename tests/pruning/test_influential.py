@@ -6,26 +6,20 @@ import pytest
 
 from decentralized.attribution import harm
 from decentralized.pruning.rules import influential
-from decentralized.pruning.rules.influential import Demand, Learning, choose_skipped_share, is_large, measure_sizes
-from decentralized.pruning.rules.stored_harm import load_sizes
-from decentralized.pruning.rules.triage import WRONG, Evidence, place_influential
-from decentralized.scoring.stage1 import open_stage1
-from decentralized.utils.config.parser import parse
-from decentralized.utils.config.pruning_flags import PruningConfig
-from tests.command import arguments, load, prune
+from decentralized.pruning.rules.influential import Demand, choose_skipped_share, is_large, measure_sizes
+from decentralized.pruning.rules.triage import WRONG, place_influential
+from tests.command import load, prune
+from tests.pruning.tables import CLEAN, IDS
 
-IDS = np.arange(240)
-NONE = np.zeros(240, bool)
-CLEAN = Evidence(IDS % 2, IDS % 3, np.ones(240), NONE, NONE, NONE, np.zeros(240), np.ones(240))
 SIZES = IDS + 1.0
 LEARNED = np.ones(240)
 HARDEST_UNLEARNED = np.where(IDS >= 216, 200.0 - IDS, 1)  # the largest sizes have the lowest margins
-HALF = Demand(0.5, samples=100_000, classes=3)
 FLAGS = ("--pruning_algorithm", "if", "--train_ratio", "0.5", "--no-control", "--epochs", "4")
 
 
 def keep_half(margins=LEARNED, sizes=SIZES, is_global=False, **changes):
-    places = place_influential(CLEAN._replace(**changes), Learning(sizes, margins, margins), HALF, is_global)
+    samples = CLEAN.assign(size=sizes, margin=margins, early_margin=margins, **changes)
+    places = place_influential(samples, 0.5, is_global)
     return set(np.argsort(places, kind="stable")[:120].tolist())
 
 
@@ -43,20 +37,20 @@ def test_in_a_global_scope_the_workers_compete_within_each_class():
 def test_clean_labels_lose_their_lowest_margins_and_noisy_ones_all_unlearned_samples():
     kept = keep_half(HARDEST_UNLEARNED)
     assert {216, 217, 218} <= kept and not {237, 238, 239} & kept
-    assert keep_half(HARDEST_UNLEARNED, doubt_m=np.full(240, 0.1)) == set(range(96, 216))
+    assert keep_half(HARDEST_UNLEARNED, doubt=np.full(240, 0.1)) == set(range(96, 216))
 
 
 def test_noise_at_one_worker_does_not_concern_the_other():
-    kept, clean = keep_half(HARDEST_UNLEARNED, doubt_m=0.1 * (IDS % 2)), keep_half(HARDEST_UNLEARNED)
+    kept, clean = keep_half(HARDEST_UNLEARNED, doubt=0.1 * (IDS % 2)), keep_half(HARDEST_UNLEARNED)
     assert {i for i in kept if i % 2 == 0} == {i for i in clean if i % 2 == 0} and kept != clean
 
 
 def test_a_helpful_sample_is_never_skipped():
-    assert keep_half(HARDEST_UNLEARNED, doubt_m=np.full(240, 0.1), is_helpful_m=IDS >= 216) == set(range(120, 240))
+    assert keep_half(HARDEST_UNLEARNED, doubt=np.full(240, 0.1), is_helpful=IDS >= 216) == set(range(120, 240))
 
 
 def test_a_class_that_was_not_learned_keeps_its_share_with_the_best_margins():
-    kept = keep_half(np.where(IDS % 3 == 0, -SIZES, 1), doubt_m=np.full(240, 0.1))
+    kept = keep_half(np.where(IDS % 3 == 0, -SIZES, 1), doubt=np.full(240, 0.1))
     assert {i for i in kept if i % 3 == 0} == set(range(0, 120, 3))
 
 
@@ -65,15 +59,15 @@ def test_margins_order_a_class_without_influence():
 
 
 def test_harmful_samples_and_wrong_labels_go_first_whatever_their_size():
-    evidence = CLEAN._replace(is_harmful_m=IDS > 236, is_wrong_m=IDS > 233)
-    places = place_influential(evidence, Learning(SIZES, LEARNED, LEARNED), HALF)
+    samples = CLEAN.assign(is_harmful=IDS > 236, is_wrong=IDS > 233, size=SIZES, early_margin=LEARNED)
+    places = place_influential(samples, 0.5)
     assert IDS[places >= WRONG].tolist() == list(range(234, 240))
 
 
 def test_a_label_that_was_learned_late_is_skipped_only_under_noise():
-    learning = Learning(SIZES, LEARNED, HARDEST_UNLEARNED)
-    clean = place_influential(CLEAN, learning, HALF)
-    noisy = place_influential(CLEAN._replace(doubt_m=np.full(240, 0.1)), learning, HALF)
+    samples = CLEAN.assign(size=SIZES, early_margin=HARDEST_UNLEARNED)
+    clean = place_influential(samples, 0.5)
+    noisy = place_influential(samples.assign(doubt=0.1), 0.5)
     assert clean[216:].max() < 0.5 < noisy[216:].min()
 
 
@@ -106,10 +100,8 @@ def read_kept(stage):
 def test_a_command_keeps_larger_sizes_than_it_removes(tmp_path, low_border):
     flags = (*FLAGS, "--epochs", "10", "--partition", "iid")  # few samples stay unlearned, and those are skipped
     samples = pd.read_csv(prune(tmp_path, *flags) / "scores.csv")
-    stage1 = open_stage1(parse(PruningConfig, arguments(tmp_path, *flags), ""))
     # A sample competes with the others of its class at its worker.
-    samples["size"] = np.abs(load_sizes(stage1, "if"))
-    ranks_m = samples.groupby(["worker", "label"])["size"].rank(pct=True)
+    ranks_m = samples.groupby(["worker", "label"])["size_if"].rank(pct=True)
     is_kept_m = samples["kept_if_0.5"]
     assert ranks_m[is_kept_m].mean() > ranks_m[~is_kept_m].mean() + 0.25  # 0.5 if none is skipped, 0 at random
 

@@ -14,8 +14,8 @@ from decentralized.labels.checked_run import prepare_check
 from decentralized.labels.label_check import check_labels
 from decentralized.labels.refit import checked_judgement, further_evidence
 from decentralized.labels.sample_record import Rule
+from decentralized.pruning.choosing import stored_harm
 from decentralized.pruning.choosing.kept_samples import select_kept_samples
-from decentralized.pruning.rules import stored_harm
 from decentralized.scoring.stage1 import open_stage1
 from decentralized.utils.config.parser import parse
 from decentralized.utils.config.pruning_flags import PruningConfig

@@ -9,7 +9,6 @@ import pytest
 import torch
 
 from decentralized import main_pruned
-from decentralized.pruning.rules.request import count_kept_by_worker, select_best
 from decentralized.scoring.retrain import mask_samples, train_replicas
 from decentralized.scoring.score_cache import load_scores, select_fold
 from decentralized.scoring.stage1 import open_stage1
@@ -19,6 +18,7 @@ from decentralized.utils.config.parser import parse
 from decentralized.utils.config.pruning_flags import PruningConfig
 from tests import command
 from tests.command import arguments, prune, refused, summary
+from tests.pruning.tables import keep_top
 
 TOP = ("--selection", "top")  # which can be followed by hand; test_selection.py has the cover
 
@@ -129,7 +129,7 @@ def test_parts_judge_what_the_others_propose(chosen):
     part = select_fold(stage1.run, 0, 5)
     job, worker_n = stage1.job, stage1.run.worker_of_n.cpu()
     scores = [load_scores(stage1, "delete", fold=(f, 5))[0] for f in range(1, 5)]
-    kept = select_best(torch.stack(scores).mean(0), worker_n, 0.5, counts_N=count_kept_by_worker(stage1, 0.5))
+    kept = keep_top(torch.stack(scores).mean(0), worker_n, 0.5)
     off = job.train_ids[~torch.isin(job.train_ids, kept)]
     losses = []
     for removed in ([], off.tolist()):

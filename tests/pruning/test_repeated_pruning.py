@@ -5,13 +5,13 @@ import pytest
 import torch
 
 from decentralized import main_pruned
-from decentralized.pruning.choosing import kept_samples
 from decentralized.storage.folder_reader import RunFolder
 from decentralized.storage.pruning_sentences import is_unchanged
 from decentralized.training.core.data_split import split_data
 from decentralized.utils.args import Config
 from decentralized.visualization.plot_utils import draw_stage_losses
 from tests.command import prune
+from tests.pruning.tables import choose_for_auto
 
 BY_IF = ("--pruning_algorithm", "if", "--train_ratio")
 
@@ -38,7 +38,7 @@ def test_a_second_auto_is_unchanged_only_if_it_keeps_every_sample(tmp_path, monk
     flags = *BY_IF, "auto"
     pairs = "--flip_labels", "0.2", "--flip_kind", "pairs", "--max_train", "600", "--epochs", "12"
     first = prune(tmp_path, *flags, *pairs) / "stage2_if_auto"
-    monkeypatch.setattr(kept_samples, "keep_sound", lambda stage1, *_: stage1.job.train_ids[::step])
+    choose_for_auto(monkeypatch, lambda stage1: stage1.job.train_ids[::step])
     assert main_pruned.main(["--stage1_dir", first, *flags, "--plots"]) == 0
     comparison = RunFolder.read_comparison(first / "comparison.json")
     assert is_unchanged(comparison) == (step == 1)
@@ -71,11 +71,11 @@ def test_a_flipped_label_that_was_restored_is_no_longer_one_to_find(tmp_path):
 @pytest.mark.slow
 @pytest.mark.parametrize("left", [0, 3])
 def test_detection_is_measured_only_while_flipped_labels_are_left(tmp_path, monkeypatch, capsys, left):
-    def remove_flipped(stage1, *_):
+    def remove_flipped(stage1):
         ids, flipped = stage1.job.train_ids, stage1.job.corruption["flipped"]
         return ids[~torch.isin(ids, torch.tensor(flipped[left:]))]
 
-    monkeypatch.setattr(kept_samples, "keep_sound", remove_flipped)
+    choose_for_auto(monkeypatch, remove_flipped)
     first = prune(tmp_path, *BY_IF, "auto", "--flip_labels", "0.2") / "stage2_if_auto"
     assert "AUROC" in capsys.readouterr().out
     assert main_pruned.main(["--stage1_dir", first, *BY_IF, "auto", "--no-plots"]) == 0

@@ -6,13 +6,13 @@ import dataclasses
 
 import numpy as np
 import pytest
-import torch
 from sklearn.datasets import load_digits
 from torch import nn
 
 import decentralized as dl
 from decentralized import main, main_pruned
 from decentralized.labels.pruning_doubts import suspect_labels
+from decentralized.pruning.choosing.sample_table import make_request
 from decentralized.pruning.rules.cover import rank_samples
 from decentralized.pruning.rules.kept_counts import count_kept
 from decentralized.scoring.stage1 import open_stage1
@@ -86,7 +86,7 @@ def test_a_cover_is_stored_and_smaller_shares_are_parts_of_larger_ones(tmp_path,
     assert small < half < large and "IF (triage)" in capsys.readouterr().out
     (stored,) = folder.glob("influence/cover-*")
     stored.write_bytes(b"damaged")
-    prune(tmp_path, *HALF, "--overwrite")
+    prune(tmp_path, *HALF, "--resume")
     assert read_kept(folder / "stage2_if_0.5") == half
 
 
@@ -126,12 +126,11 @@ def test_a_worker_chooses_by_its_own_scores_among_the_samples_that_are_not_dropp
     (tmp_path / "ids.txt").write_text(" ".join(map(str, range(200))))
     words = arguments(tmp_path, "--drop_samples", tmp_path / "ids.txt")
     stage1 = open_stage1(parse(PruningConfig, words, "", varied=True))
-    scores, (first, *others) = stage1.scores("if")[0], stage1.job.shards
+    scores, first = stage1.scores("if")[0], stage1.job.shards[0]
     changed = scores.clone()
     changed[first] = changed[first].flip(0)
-    ranks, other_ranks = rank_samples(stage1, scores), rank_samples(stage1, changed)
-    assert not torch.equal(ranks[first], other_ranks[first])
-    assert all(torch.equal(ranks[shard], other_ranks[shard]) for shard in others)
+    ranks, other_ranks = (rank_samples(make_request(stage1, "if", one, 0.5, "cover")) for one in (scores, changed))
+    assert (ranks != other_ranks)[: len(first)].any() and (ranks == other_ranks)[len(first) :].all()
     assert first.min() >= 200
 
 

@@ -2,33 +2,29 @@
 
 import numpy as np
 
-from decentralized.pruning.rules.triage import WRONG, Evidence, place_samples
-
-IDS = np.arange(240)
-FEATURES = np.random.default_rng(0).normal(size=(240, 3))
-NONE = np.zeros(240, bool)
-CLEAN = Evidence(IDS % 2, IDS % 3, np.ones(240), NONE, NONE, NONE, np.zeros(240), np.ones(240))
+from decentralized.pruning.rules.triage import WRONG, place_samples
+from tests.pruning.tables import CLEAN, FEATURES, IDS
 
 
 def place(features=FEATURES, **changes):
-    return place_samples(CLEAN._replace(**changes), features)
+    return place_samples(CLEAN.assign(**changes), features)
 
 
 def test_harmful_samples_go_first_and_then_wrong_labels():
-    places = place(scores_m=IDS - 10.0, is_harmful_m=IDS < 3, is_wrong_m=IDS < 6, doubt_m=IDS * (IDS < 6) / 6)
+    places = place(score=IDS - 10.0, is_harmful=IDS < 3, is_wrong=IDS < 6, doubt=IDS * (IDS < 6) / 6)
     assert np.argsort(-places)[:6].tolist() == [0, 1, 2, 5, 4, 3] and (places >= WRONG).sum() == 6
 
 
 def test_a_helpful_sample_is_never_doubted():
     few = IDS < 30
-    assert (place(is_helpful_m=few, is_wrong_m=few, doubt_m=few * 0.9, margin_m=1 - 2.0 * few) == place()).all()
+    assert (place(is_helpful=few, is_wrong=few, doubt=few * 0.9, margin=1 - 2.0 * few) == place()).all()
 
 
 def test_doubted_and_misclassified_samples_join_late():
     few = IDS < 30
     assert place()[few].min() < 0.3
-    assert place(doubt_m=few * 0.3)[few].min() >= 0.6
-    assert place(margin_m=np.where(few, -0.5, 1))[few].min() >= 0.5
+    assert place(doubt=few * 0.3)[few].min() >= 0.6
+    assert place(margin=np.where(few, -0.5, 1))[few].min() >= 0.5
 
 
 def test_a_share_covers_every_cluster_of_every_class_of_every_worker():
@@ -39,11 +35,11 @@ def test_a_share_covers_every_cluster_of_every_class_of_every_worker():
 
 def test_large_scores_come_early_and_concern_only_their_worker():
     is_large = (IDS < 30) & (IDS % 2 == 0)
-    places = place(scores_m=np.where(is_large, 1000.0, 1.0))
+    places = place(score=np.where(is_large, 1000.0, 1.0))
     assert places[is_large].max() < 0.3
     assert (np.sort(places[1::2].argsort()[:30]) == np.sort(place()[1::2].argsort()[:30])).all()
 
 
 def test_no_class_and_no_worker_is_emptied():
-    is_kept = place(is_harmful_m=(IDS % 3 == 0) | (IDS % 2 == 0), scores_m=IDS - 300.0) < WRONG
+    is_kept = place(is_harmful=(IDS % 3 == 0) | (IDS % 2 == 0), score=IDS - 300.0) < WRONG
     assert IDS[is_kept & (IDS % 3 == 0)].tolist() == [237] and IDS[is_kept & (IDS % 2 == 0)].tolist() == [236, 238]

@@ -9,9 +9,10 @@ import pytest
 import torch
 from hypothesis import given, settings, strategies as st
 
-from decentralized.pruning.rules.request import select_best
+from decentralized.pruning.rules.kept_counts import count_kept
 from decentralized.storage.score_files import read_scores, write_scores
 from decentralized.utils.errors import UsageError
+from tests.pruning.tables import keep_top
 
 pytestmark = pytest.mark.numpy1  # also runs with NumPy 1
 
@@ -120,16 +121,12 @@ def test_keep_best(case, scope):
     scores_n, worker_n, ratio = case
     held = set((worker_n >= 0).nonzero()[:, 0].tolist())
     counts = {k: int((worker_n == k).sum()) for k in worker_n.unique().tolist() if k >= 0}
-    try:
-        kept = select_best(scores_n, worker_n, ratio, scope).tolist()
-    except UsageError:
-        assert scope == "worker" and any(round(ratio * c) == 0 for c in counts.values())
-        return
+    kept = keep_top(scores_n, worker_n, ratio, scope).tolist()
     assert kept == sorted(set(kept)) and set(kept) <= held
     left = {k: sum(worker_n[kept] == k).item() for k in counts}
     assert all(left.values())  # no worker is emptied
     if scope == "worker":
-        assert left == {k: round(ratio * c) for k, c in counts.items()}
+        assert left == dict(zip(counts, count_kept(list(counts.values()), ratio), strict=True))
         groups = [[i for i in held if worker_n[i] == k] for k in counts]
     else:
         assert len(kept) == max(round(ratio * len(held)), len(counts))
@@ -144,7 +141,7 @@ def test_keep_best(case, scope):
 def test_keep_best_stored_values():
     scores_n = torch.tensor([0.5, 0.1, 0.9, 0.1, 0.7, -1.0, 0.2, 0.3], dtype=torch.float64)
     worker_n = torch.tensor([0, 0, 0, 0, 1, 1, 1, -1])
-    assert select_best(scores_n, worker_n, 0.5).tolist() == [0, 2, 4, 6]
-    assert select_best(scores_n, worker_n, 0.75).tolist() == [0, 1, 2, 4, 6]  # of equals the first
-    assert select_best(scores_n, worker_n, 0.3, "global").tolist() == [2, 4]
-    assert select_best(scores_n, worker_n, 1.0).tolist() == [0, 1, 2, 3, 4, 5, 6]
+    assert keep_top(scores_n, worker_n, 0.5).tolist() == [0, 2, 4, 6]
+    assert keep_top(scores_n, worker_n, 0.75).tolist() == [0, 1, 2, 4, 6]  # of equals the first
+    assert keep_top(scores_n, worker_n, 0.3, "global").tolist() == [2, 4]
+    assert keep_top(scores_n, worker_n, 1.0).tolist() == [0, 1, 2, 3, 4, 5, 6]

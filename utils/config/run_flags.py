@@ -57,7 +57,8 @@ class FolderFlags:
         changes_results=False, marks="here", common=True,
     )
     overwrite: bool = flag(
-        False, help="replace this run if it exists", changes_results=False, marks="here", common=True, when=REPLACES,
+        False, help="replace this run if it exists. A pruning keeps stage 1, scores and checks again, and replaces "
+        "stage 2", changes_results=False, marks="here", common=True, when=REPLACES,
     )
 
     def check_together(self: Any) -> None:

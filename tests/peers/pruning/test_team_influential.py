@@ -1,6 +1,7 @@
 """A team keeps the influential samples by the simulation's rule."""
 
 import numpy as np
+import pandas as pd
 import pytest
 
 from decentralized.peers.owner_pruning import publish_pruning
@@ -20,19 +21,18 @@ def prune_half(folder, monkeypatch, checked):
     monkeypatch.setattr(influential, "FEWEST_OF_CLASS", 1)
     team = train_team(folder, [make_animals(k, checked, is_confused=False) for k in range(3)])
     owners = team.finish(ask(HALF))
-    return team, publish_pruning(owners[0], HALF), sorted(calls, key=lambda call: call[0].workers_m[0])
+    return team, publish_pruning(owners[0], HALF), sorted(calls, key=lambda call: call[0].worker.iloc[0])
 
 
 def test_the_owners_choose_as_one_call_on_all_their_arrays_would(tmp_path, monkeypatch):
     team, lines, calls = prune_half(tmp_path, monkeypatch, checked=31)
     assert any(line.startswith("triage kept the most influential samples") for line in lines)
-    assert {demand for *_, demand in calls} == {influential.Demand(0.5, 270, 3)}
-    evidence = triage.Evidence(*map(np.concatenate, zip(*(call[0] for call in calls), strict=True)))
-    learning = influential.Learning(*map(np.concatenate, zip(*(call[1] for call in calls), strict=True)))
-    places_m = triage.place_influential(evidence, learning, calls[0][2])
+    assert {share for _, share, _ in calls} == {0.5}
+    evidence = pd.concat([call[0] for call in calls], ignore_index=True)
+    places_m = triage.place_influential(evidence, 0.5)
     for k, run in enumerate(team.runs):
-        own_places = places_m[evidence.workers_m == k]
-        scores = evidence.scores_m[evidence.workers_m == k][own_places > np.median(own_places)]
+        own_places = places_m[evidence.worker == k]
+        scores = evidence.score[evidence.worker == k][own_places > np.median(own_places)]
         removed = load(run.path / HALF.name / "selection.json")["removed"]
         assert sorted(removal["score"] for removal in removed) == sorted(scores)
 

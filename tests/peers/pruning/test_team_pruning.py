@@ -26,8 +26,8 @@ from decentralized.peers.owner_pruning import prune_together, publish_pruning
 from decentralized.peers.pruning import team_verdict
 from decentralized.peers.pruning.pruning_request import Pruning
 from decentralized.peers.pruning.validation_folds import Validation, deal_own_samples
+from decentralized.pruning.choosing.stored_harm import examine_run
 from decentralized.pruning.rules import triage
-from decentralized.pruning.rules.stored_harm import examine_run
 from decentralized.scoring.recorded_run import RecordedRun
 from decentralized.storage.folder_reader import RunFolder
 from decentralized.storage.pruning_sentences import REWEIGHTED
@@ -83,14 +83,14 @@ def prune(team, pruning=AUTO, **options):
     evidence = {}
     place_samples = triage.place_samples
 
-    def keep_evidence(own, features):
-        evidence[own.workers_m[0]] = own
-        return place_samples(own, features)
+    def keep_evidence(own, features_mF):
+        evidence[own.worker.iloc[0]] = own
+        return place_samples(own, features_mF)
 
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(triage, "place_samples", keep_evidence)
         owners = team.finish(ask(pruning), **options)
-    joined = triage.Evidence(*map(np.concatenate, zip(*(evidence[k] for k in sorted(evidence)), strict=True)))
+    joined = pd.concat([evidence[k] for k in sorted(evidence)], ignore_index=True)
     return ["\n".join(publish_pruning(owner, pruning)) for owner in owners], joined
 
 
@@ -229,15 +229,15 @@ def test_a_begun_pruning_comes_first_and_a_cleaned_run_has_none(team):
 
 def test_scores_and_harm_equal_a_simulations_on_the_same_shards_and_folds(pruned, monkeypatch):
     run = simulate(pruned)
-    assert_same_scores(pruned.evidence.scores_m, run, "if")
+    assert_same_scores(pruned.evidence.score.to_numpy(copy=True), run, "if")
     validation = Validation([31] * 3, is_checked=True)
     folds_v = np.concatenate([deal_own_samples(validation, k, run.job.config.seed) for k in range(3)])
     monkeypatch.setattr(harm.Team, "deal_folds", lambda _, v: harm.Folds(10, v, torch.from_numpy(folds_v)))
     config = SimpleNamespace(**vars(run.job.config), target="nodes")
     result = examine_run(SimpleNamespace(job=run.job, run=run, config=config))
     assert result.is_harmful_m.sum() > 40 and result.is_helpful_m.any()
-    np.testing.assert_array_equal(result.is_harmful_m, pruned.evidence.is_harmful_m)
-    np.testing.assert_array_equal(result.is_helpful_m, pruned.evidence.is_helpful_m)
+    np.testing.assert_array_equal(result.is_harmful_m, pruned.evidence.is_harmful)
+    np.testing.assert_array_equal(result.is_helpful_m, pruned.evidence.is_helpful)
 
 
 def test_the_verdict_names_a_change_of_the_weights(pruned, tmp_path):
@@ -253,9 +253,9 @@ def test_cascade_takes_the_scores_of_score_which_may_follow_a_pruning(pruned, tm
     phases = set()
     _, evidence = prune(team, CASCADE, watch=lambda k, moment, place, *_: phases.add(place.phase % TURN))
     assert owner_pruning.CASCADE not in phases
-    np.testing.assert_array_equal(evidence.scores_m, team.read_scores())
-    assert_same_scores(evidence.scores_m, simulate(team), "cascade")
-    assert evidence.is_harmful_m.sum() == pruned.evidence.is_harmful_m.sum()
+    np.testing.assert_array_equal(evidence.score, team.read_scores())
+    assert_same_scores(evidence.score.to_numpy(copy=True), simulate(team), "cascade")
+    assert evidence.is_harmful.sum() == pruned.evidence.is_harmful.sum()
     team.finish("train", "score", ask(AUTO), ask(CASCADE), owners=[1], watch=lambda *_: pytest.fail("it is done"))
 
 
@@ -266,7 +266,7 @@ def test_few_validation_samples_refuse_auto_and_a_share_skips_the_test(tmp_path)
         assert isinstance(error, TeamRefusal) and "needs 25 validation samples outside any one owner" in str(error)
     lines, evidence = prune(team, HALF)
     assert "drawn from the training data" in lines[0] and "no sample was tested" in lines[0]
-    assert not evidence.is_harmful_m.any()
+    assert not evidence.is_harmful.any()
 
 
 @pytest.mark.slow
@@ -278,7 +278,7 @@ def test_only_checked_samples_judge_a_pruning_but_all_judge_score(tmp_path):
         for pruning in AUTO, CASCADE:
             lines, evidence = prune(team, pruning)
             assert "only against the 62 validation samples that owners gave (graz 31, lyon 31)" in lines[0]
-            assert_same_scores(evidence.scores_m, run, pruning.method)
+            assert_same_scores(evidence.score.to_numpy(copy=True), run, pruning.method)
     assert_same_scores(team.read_scores(), run, "cascade")
 
 
@@ -292,7 +292,7 @@ def test_a_class_without_validation_samples_and_a_failed_label_check_are_said(tm
     monkeypatch.setattr("decentralized.peers.pruning.own_choice.judge_labels", fail)
     lines, evidence = prune(team)
     assert "never count as harmful: =fox" in lines[0] and "without the label check: too little memory" in lines[0]
-    assert not evidence.is_harmful_m[evidence.labels_m == 0].any()
+    assert not evidence.is_harmful[evidence.label == 0].any()
 
 
 # ---- the verdict ----------------------------------------------------------------------------------------------------
@@ -339,7 +339,7 @@ def test_test_labels_decide_nothing(pruned, tmp_path):
     for table in tables:
         table.loc[table.split == "test", "label"] = table.label.shift(1)
     team = train_team(tmp_path, tables)
-    np.testing.assert_array_equal(prune(team)[1], pruned.evidence)
+    pd.testing.assert_frame_equal(prune(team)[1], pruned.evidence, check_exact=True)
     assert read_results(team, AUTO, ["selection.json"]) == read_results(pruned, AUTO, ["selection.json"])
 
 

@@ -5,7 +5,10 @@ Legend: n samples of the data set, m training samples with a weight, C classes.
 
 from __future__ import annotations
 
+from typing import Any
+
 import numpy as np
+import pandas as pd
 import torch
 from torch import Tensor
 
@@ -13,11 +16,12 @@ from decentralized.attribution import harm
 from decentralized.attribution.harm import Harm, HarmTest
 from decentralized.attribution.method import has_own_test, weigh_workers
 from decentralized.labels.checked_run import prepare_check
-from decentralized.labels.record_store import read_parts, store_parts
+from decentralized.labels.record_store import load_record, read_parts, store_parts
 from decentralized.labels.refit.picked_checks import has_picked_checks
+from decentralized.labels.sample_record import SampleRecord
 from decentralized.pruning.rules.influential import measure_sizes
 from decentralized.scoring.method_limits import select_options
-from decentralized.scoring.score_cache import load_fold_influences, locate_folds
+from decentralized.scoring.score_cache import load_fold_influences, locate_folds, must_renew
 from decentralized.scoring.stage1 import Stage1
 from decentralized.storage.pruning_sentences import UNSCORED
 from decentralized.training.protocols import load_protocol
@@ -45,8 +49,26 @@ def find_tested(stage1: Stage1) -> np.ndarray:
 
 def load_harm(stage1: Stage1, method: str = "if") -> Harm:
     """Return the result of the test of harm for a method. What it needs is computed once, and stored."""
-    stored = read_parts(stage1).get(name_test(stage1, method))
+    name = name_test(stage1, method)
+    stored = None if must_renew(stage1, name) else read_parts(stage1).get(name)
     return Harm(**stored) if stored else make_test(stage1, method)
+
+
+def record_harm(stage1: Stage1, scored: Stage1, method: str, scores_n: Tensor) -> SampleRecord:
+    """Return the record of stage 1 with a method's harm. For most methods, IF says how many samples harm and help."""
+    ids_m = list_weighted_samples(scored).numpy()
+    if not has_sign(method) or not has_fair_validation(stage1):
+        marks = Harm.none(len(ids_m))
+    elif has_folds(method):
+        marks = load_harm(scored, method)
+    else:
+        marks = harm.mark_by_scores(load_harm(scored), scores_n.numpy()[ids_m], find_tested(scored))
+    return load_record(stage1, is_pruning=True).add_harm(stage1.label(method), ids_m, marks)
+
+
+def has_folds(method: str) -> bool:
+    """Return whether a method has its own test of harm, from which its sizes come. Others have absolute scores."""
+    return method == "if" or has_own_test(method)
 
 
 def has_fair_validation(stage1: Stage1) -> bool:
@@ -54,12 +76,15 @@ def has_fair_validation(stage1: Stage1) -> bool:
     return not has_picked_checks(prepare_check(stage1))
 
 
-def load_sizes(stage1: Stage1, method: str) -> np.ndarray | None:
-    """Return the size [m] of each sample's influence on the folds of that test; None where it has too few of them."""
-    name = f"sizes of {name_test(stage1, method)}"
-    if name not in read_parts(stage1):
+def load_fold_statistics(stage1: Stage1, method: str) -> pd.DataFrame:
+    """Return each sample's influences on the folds of that test, as their mean, its standard error, and their ``size``.
+    With too few folds, the table has no columns."""
+    name = name_test(stage1, method)
+    if must_renew(stage1, name) or f"statistics of {name}" not in read_parts(stage1):
         make_test(stage1, method)
-    return read_parts(stage1).get(name, {}).get("sizes_m")
+    stored = read_parts(stage1).get(f"statistics of {name}", {})
+    columns = {column: stored[column] for column in ("influence", "influence_error", "size") if column in stored}
+    return pd.DataFrame(columns, index=list_weighted_samples(stage1).numpy())
 
 
 def name_test(stage1: Stage1, method: str) -> str:
@@ -70,7 +95,7 @@ def name_test(stage1: Stage1, method: str) -> str:
 
 
 def make_test(stage1: Stage1, method: str) -> Harm:
-    """Make the test of harm, and store its marks and the sizes of the influences."""
+    """Make the test of harm, and store its marks and the statistics of the influences."""
     if has_own_test(method) and has_one_model(stage1):
         influences_mG = load_fold_influences(stage1, method)[:, list_weighted_samples(stage1)].T.numpy()
         is_counted_m = np.ones(len(influences_mG), bool)
@@ -82,9 +107,14 @@ def make_test(stage1: Stage1, method: str) -> Harm:
             say_once(f"no sample counts as harmful, because that test cannot be made: {error}")
             return Harm.none(len(list_weighted_samples(stage1)))
     marks = Harm(result.is_harmful_m, result.is_helpful_m)
-    sizes_m = measure_sizes(result.influences_mG) if result.influences_mG.shape[1] >= harm.FEWEST_FOLDS else None
+    influences_mG = result.influences_mG
+    statistics: dict[str, Any] = {"folds": influences_mG.shape[1]}
+    if statistics["folds"] >= harm.FEWEST_FOLDS:
+        statistics["influence"] = influences_mG.mean(1)
+        statistics["influence_error"] = influences_mG.std(1, ddof=1) / statistics["folds"] ** 0.5
+        statistics["size"] = measure_sizes(influences_mG)
     name = name_test(stage1, method)
-    store_parts(stage1, {name: marks._asdict(), f"sizes of {name}": {"sizes_m": sizes_m}})
+    store_parts(stage1, {name: marks._asdict(), f"statistics of {name}": statistics})
     return marks
 
 
@@ -125,6 +155,14 @@ def examine_run(stage1: Stage1) -> HarmTest:
         curvature=load_curvature(layer) if layer.head.out_features > 1 else None,
     )
     return HarmTest(result.is_found, *(values[is_counted] for values in result[1:]))
+
+
+def ignores_sign(stage1: Stage1, method: str, share: Share) -> bool:
+    """Return whether a method and its negative would keep the same samples."""
+    entry = get_selection_entry(stage1.choose_selection(share))
+    if entry.has_harm_test and has_sign(method) and has_fair_validation(stage1):
+        return not np.any(load_harm(stage1, method))
+    return entry.ignores_sign
 
 
 def explain_missing_harm(stage1: Stage1, method: str, share: Share) -> dict[str, list[str]]:

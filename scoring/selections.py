@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import inspect
-from collections.abc import Callable
-from typing import Any
 
 from decentralized.data.tasks.task import Task
 from decentralized.storage.pruning_sentences import UNSCORED, format_share
@@ -57,7 +55,7 @@ def check_selection(config: PruningConfig) -> None:
     if config.train_ratio == AUTO and not (task := load_data(config).task).one_class:
         raise UsageError(f"--train_ratio auto needs {CLASSES}, but the task is {task.kind}: give a number.")
     if is_own_selection(config.selection):
-        load_rule(str(config.selection))
+        check_own_rule(str(config.selection))
     flag, entry = f"--selection {config.selection}", get_selection_entry(config.selection)
     if entry.needs_classes and not (task := load_data(config).task).one_class:
         raise UsageError(f"{flag} needs {CLASSES}, but the task is {task.kind}: remove the flag.")
@@ -90,8 +88,8 @@ def label_selection(selection: str) -> str:
     return format_own_text(short(selection).replace(".py:", "."))
 
 
-def load_rule(selection: str) -> Callable[..., Any]:
-    """Return a user's selection. Raise :class:`UsageError` unless it takes the two arguments."""
+def check_own_rule(selection: str) -> None:
+    """Refuse a user's selection unless it takes the two arguments."""
     rule = load(SELECTION_RULES, selection, "selection")
     try:
         inspect.signature(rule).bind("samples", "count")
@@ -100,4 +98,3 @@ def load_rule(selection: str) -> Callable[..., Any]:
             f"the selection {short(selection)} must take (samples, count): a DataFrame of a worker's samples with the "
             "columns score, label and worker, and how many ids of its index to return."
         ) from error
-    return rule
