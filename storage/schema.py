@@ -156,6 +156,7 @@ class Comparison(TypedDict):
     is_reweighted: bool | None
     check_failure: str | None
     no_harm: list[str] | None
+    is_by_magnitude: bool | None  # the negated scores would keep the same samples
     triage: dict[str, list[float]] | None  # the shares for which each of its rules has chosen
     control_flags: list[str] | None  # that repeat the pruning beside random scores
     missed_classes: list[str] | None
@@ -190,6 +191,7 @@ class ExperimentStage(TypedDict):
     tie_note: str | None  # how many of the kept samples ties have decided
     check_failure: str | None  # why the labels were not checked
     no_harm: list[str] | None  # what follows where the test of harm has found nothing
+    is_by_magnitude: bool | None
     triage: dict[str, list[float]] | None
     is_reweighted: bool | None  # unlike in stage 1, its workers count by their samples
     for_shares: list[str] | None  # whose control on all samples it is, if there are several

@@ -55,6 +55,11 @@ class Entry:
         return formulas.pop() if len(formulas) == 1 else None
 
     @property
+    def is_by_magnitude_S(self) -> list[bool]:
+        """Return in which seeds the negated scores would have kept the same samples. Random ones do not count."""
+        return [bool(record.get("is_by_magnitude")) and self.method != RANDOM_SCORES for record in self.records_S]
+
+    @property
     def values_S(self) -> list[float]:
         """Return the test results."""
         return [np.nan if record["value"] is None else record["value"] for record in self.records_S]

@@ -40,7 +40,45 @@ def list_columns(settings: Sequence[Setting]) -> list[str]:
 
 def tabulate_settings(settings: Sequence[Setting]) -> list[list[str]]:
     """Return the head of the table and its rows."""
-    return tabulate_entries(settings, format_entry)
+    headings = {label: name_heading(settings, label) for label in list_columns(settings)}
+
+    def format_cell(setting: Setting, entry: Entry) -> str:
+        has_star = any(entry.is_by_magnitude_S) and headings[entry.label].endswith("*)")
+        return format_entry(setting, entry) + (" *" if has_star else "")
+
+    head, *rows = tabulate_entries(settings, format_cell)
+    return [[headings.get(name, name) for name in head], *rows]
+
+
+def name_heading(settings: Sequence[Setting], label: str) -> str:
+    """Return the heading of a column. It says if the sign of the scores had no say, in all cells or in starred ones."""
+    entries = [entry for setting in settings for entry in setting.entries.values() if entry.label == label]
+    is_by_magnitude = [flag for entry in entries for flag in entry.is_by_magnitude_S]
+    if not any(is_by_magnitude):
+        return label
+    return f"{label} (magnitude)" if all(is_by_magnitude) else f"{label} (magnitude*)"
+
+
+def describe_statistics(settings: Sequence[Setting]) -> list[str]:
+    """Return what "magnitude" means, and whether the methods were ranked by different statistics."""
+    notes = []
+    headings = [name_heading(settings, label) for label in list_columns(settings)]
+    if any(heading.endswith("(magnitude*)") for heading in headings):
+        notes.append("* magnitude: in some or all seeds, the negated scores would keep the same samples")
+    if any(heading.endswith("(magnitude)") for heading in headings):
+        notes.append("magnitude: the negated scores would keep the same samples")
+    ranked = {
+        entry.method
+        for setting in settings
+        for entry in setting.entries.values()
+        if any(pruning_sentences.INFLUENTIAL in (record.get("triage") or ()) for record in entry.records_S)
+    }
+    if ranked & {"if", "kfac"} and ranked - {"if", "kfac", RANDOM_SCORES}:
+        notes.append(
+            "the methods are ranked by different statistics: IF and kfac by the root mean square of their influences "
+            "on the validation samples, and the others by their absolute scores"
+        )
+    return notes
 
 
 def tabulate_counts(settings: Sequence[Setting]) -> dict[str, list[list[str]]]:
@@ -106,7 +144,7 @@ def describe_unequal_trainings(settings: Sequence[Setting]) -> list[str]:
 def list_table_notes(settings: Sequence[Setting], experiment: Experiment) -> list[str]:
     """Return what the marks mean, what the selection gains, and which rows cannot be judged."""
     seeds = max(setting.seeds for setting in settings)
-    notes = [*explain_marks(settings), *describe_unequal_trainings(settings)]
+    notes = [*explain_marks(settings), *describe_statistics(settings), *describe_unequal_trainings(settings)]
     for metric in dict.fromkeys(setting.metric for setting in settings):
         notes += filter(None, [describe_detectable(settings, metric), describe_rule_gains(settings, metric)])
     for setting in settings:
@@ -255,7 +293,7 @@ def write_latex(path: Path, settings: Sequence[Setting], notes: Sequence[str]) -
     """Write the table for a paper. The best pruning of each row is bold, and the notes are comments."""
     head, *rows = tabulate_settings(settings)
     best = [find_best(row, row.select_entries(selection)) for row in settings for selection in row.list_selections()]
-    is_bold = [[name in names for name in head] for names in best]
+    is_bold = [[False, False, *(label in labels for label in list_columns(settings))] for labels in best]
     write_latex_table(path, head, rows, is_bold, [describe_table(settings), "bold: the best pruned mean", *notes])
 
 

@@ -93,3 +93,14 @@ def test_overwrite_scores_and_tests_again_but_resume_does_not(tmp_path, monkeypa
     assert list(after) == list(before)
     for column in f"score_{method}", f"influence_{method}":
         assert not np.allclose(after[column], before[column], atol=0)
+
+
+@pytest.mark.slow
+def test_headings_say_magnitude_only_where_the_sign_has_no_say(tmp_path, capsys):
+    flags = *PAIRS, *"--pruning_algorithm if el2n --train_ratio 0.5".split()
+    prune(tmp_path, *flags, "--flip_labels", "0", "0.2")
+    head, clean, noisy, *notes = capsys.readouterr().out.partition("\nsetting ")[2].splitlines()
+    assert "IF (magnitude*)" in head and "EL2N (magnitude)" in head
+    assert clean.count("*") == 1 and "*" not in noisy
+    prune(tmp_path, *flags, "--selection", "top", name="top")
+    assert "magnitude" not in capsys.readouterr().out
