@@ -8,10 +8,9 @@ import socket
 from collections.abc import Iterator
 from pathlib import Path
 
-from filelock import lock_descriptor
+from filelock import FileLock, Timeout
 
 from decentralized.data.cache import default_cache_dir
-from decentralized.utils.process.lock import OPEN
 from decentralized.utils.process.progress import say
 
 SILENT_SECONDS = 120  # after which a download fails, so that the waiting processes get their turn
@@ -24,12 +23,12 @@ def guard_download(folder: Path, cache_dir: str | os.PathLike[str] | None) -> It
     with contextlib.ExitStack() as stack:
         for home in (folder.parent, Path(cache_dir or default_cache_dir()).expanduser()):
             with contextlib.suppress(OSError):  # it is read-only, or has no locks
-                home.mkdir(parents=True, exist_ok=True)
-                descriptor = os.open(home / f".{folder.name}.lock", OPEN, 0o666)
-                stack.callback(os.close, descriptor)
-                if not lock_descriptor(descriptor, blocking=False):
+                lock = FileLock(home / f".{folder.name}.lock", fallback_to_soft=False)
+                try:
+                    stack.enter_context(lock.acquire(blocking=False))
+                except Timeout:
                     say(f"waiting for another process that fetches {folder}")
-                    lock_descriptor(descriptor, blocking=True)
+                    stack.enter_context(lock)
                 break
         stack.callback(socket.setdefaulttimeout, socket.getdefaulttimeout())
         socket.setdefaulttimeout(socket.getdefaulttimeout() or SILENT_SECONDS)

@@ -215,7 +215,7 @@ def test_damaged_predictions_give_no_verdict(copy, damage, capsys):
     assert load(copy / "comparison.json")["verdict"] is None
 
 
-def test_a_lock_file_of_deep_json(tmp_path, capsys):
+def test_a_damaged_lock_file(tmp_path, capsys):
     with locked(tmp_path / "run"):
         (tmp_path / "run" / ".lock").write_text("[" * 4000)
         assert "another process" in refused(capsys, main.main(arguments(tmp_path)))

@@ -178,7 +178,8 @@ def test_the_lock_neither_follows_links_nor_waits(tmp_path, capsys):
     (run / ".lock").unlink(missing_ok=True)
     run.mkdir(exist_ok=True)
     os.mkfifo(run / ".lock")
-    assert "not a regular file" in refused(capsys, main.main(arguments(tmp_path)))
+    with locked(run):
+        assert "in use by another process" in refused(capsys, main.main(arguments(tmp_path)))
 
 
 def test_a_folder_that_cannot_be_made_is_refused(tmp_path, capsys):
