@@ -25,7 +25,7 @@ class WalkConfig(Config):
 
     protocol: str = flag(
         "chained", "algorithm", "training algorithm. Here the workers always train one model in turn",
-        choices=("chained",), common=False,
+        choices=("chained",),
     )
     num_workers: int | None = flag(
         None, "graph", "number of workers (default: 10, or one per owner with --partition natural)", check=POSITIVE
@@ -46,9 +46,9 @@ class WalkConfig(Config):
     lr: float = flag(0.02, "training", "learning rate", check=POSITIVE)
     epochs: float = flag(
         40, "training", "has no effect here, because --max_hops limits the length of an episode", check=POSITIVE,
-        common=False, when=When(lambda c: False, "--max_hops limits an episode"),
+        when=When(lambda c: False, "--max_hops limits an episode"),
     )
-    local_steps: int = flag(1, "graph", "has no effect here; use --local_epochs", check=POSITIVE, common=False)
+    local_steps: int = flag(1, "graph", "has no effect here; use --local_epochs", check=POSITIVE)
     scheduler: str = flag("constant", "training", "learning rate schedule over the hops", choices=SCHEDULERS)
     seeds: int = flag(
         10, "run", "number of test episodes per policy. The agent is not trained on these episodes", check=POSITIVE,

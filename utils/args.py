@@ -50,11 +50,11 @@ class SampleFlags:
     dataset_name: str = flag(
         "digits", help="data set to train on. 'imagefolder', 'audiofolder', 'timeseries', 'text' and 'table' read your "
         "own files from --dataset_path. If you give only --dataset_path, the kind of data is detected",
-        choices=registry.DATASETS, marks="named", common=True,
+        choices=registry.DATASETS, marks="named",
     )
     dataset_path: str | None = flag(
         None, help="folder or file that holds the data (default: ./datasets/NAME)", changes_results=False,
-        metavar="FOLDER", marks="own job", common=True, when=data_flags.WITH_FOLDER,
+        metavar="FOLDER", marks="own job", when=data_flags.WITH_FOLDER,
     )
     sound_seconds: float = flag(
         AtLeastFloat(3), help="for audio: use only the first X seconds of every clip. The default rises until 95 %% of "
@@ -65,7 +65,6 @@ class SampleFlags:
     )
     max_train: int | None = flag(
         None, help="train on only N samples, stratified by class. The validation set keeps its size", check=POSITIVE,
-        common=True,
     )
     augment: str = flag(
         "auto", help="data augmentation during training. Images take 'crop' (a random crop), 'flip' (a horizontal "
@@ -133,7 +132,7 @@ class PartitionFlags:
         "worker a different class mix, set by --alpha, and 'dirichlet_equal' does so with equal sizes. With "
         "'preference', each worker draws its own class mix. 'shards' gives each worker a few classes. 'iid' divides at "
         "random, and 'sizes' does so in the proportions of --sizes. 'natural' makes each owner a worker",
-        choices=registry.PARTITIONS, marks="named", common=True,
+        choices=registry.PARTITIONS, marks="named",
     )
 
     def check_together(self: Any) -> None:
@@ -153,7 +152,7 @@ class ShardFlags:
 
     alpha: float = flag(
         0.8, help="concentration of the Dirichlet distribution of the partition. The smaller it is, the more the "
-        "workers' classes differ", check=CONCENTRATION, marks="named", common=True, when=data_flags.SKEWED,
+        "workers' classes differ", check=CONCENTRATION, marks="named", when=data_flags.SKEWED,
     )
     concentration: float = flag(
         0.5, help="what --partition preference uses. It follows --alpha, whose default is then 0.5", check=POSITIVE,
@@ -197,7 +196,7 @@ class ModelFlags:
 
     model: str = flag(
         "cnn", help="network to train. The default depends on the data (docs/manual/networks.md)",
-        choices=registry.NETWORKS, marks="named", common=True,
+        choices=registry.NETWORKS, marks="named",
     )
     pretrained: bool = flag(
         False, help="start from published weights, and normalize the inputs as these weights expect. This works for "
@@ -210,7 +209,7 @@ class ModelFlags:
     trainable: str = flag(
         "all", help="which parameters are trained. 'all' trains the whole network. 'head' trains only the last layer, "
         "on features that are computed once. 'lora' trains small low-rank matrices beside the frozen layers",
-        choices=("all", "head", "lora"), common=True,
+        choices=("all", "head", "lora"),
     )
     lora_rank: int = flag(
         8, help="with --trainable lora: rank of the trained matrices", check=POSITIVE, when=only("trainable", "lora"),
@@ -233,7 +232,7 @@ class GraphFlags:
     mode: str = flag(
         "ring", help="communication graph, which decides which workers are neighbours. 'all' connects every pair of "
         "workers, and 'file' reads the graph from --topology_file", choices=registry.TOPOLOGIES, marks="named",
-        common=True, when=(algorithm_flags.GRAPH, SEVERAL),
+        when=(algorithm_flags.GRAPH, SEVERAL),
     )
     topology_file: str | None = flag(
         None, help="with --mode file: file that holds the graph as an edge list or as a mixing matrix. Row i of the "
@@ -242,11 +241,11 @@ class GraphFlags:
     )
     num_workers: int = flag(
         None, help="number of workers (default: 8, or one per owner with --partition natural)", check=POSITIVE,
-        marks="named", common=True,
+        marks="named",
     )
     local_steps: int = flag(
         1, help="number of training steps that a worker makes before it averages with others (algorithms with a server "
-        "use --local_epochs instead). The last round has only the steps that are left", check=POSITIVE, common=True,
+        "use --local_epochs instead). The last round has only the steps that are left", check=POSITIVE,
         when=(algorithm_flags.IN_STEPS, STEPS),
     )
     final_average: bool = flag(
@@ -268,11 +267,11 @@ class GraphFlags:
 class StepFlags:
     """The local steps."""
 
-    batch_size: int = flag(32, help="mean batch size of a worker", check=POSITIVE, common=True)
-    lr: float = flag(0.05, help="learning rate", check=LEARNING, common=True)
+    batch_size: int = flag(32, help="mean batch size of a worker", check=POSITIVE)
+    lr: float = flag(0.05, help="learning rate", check=LEARNING)
     optimizer: str = flag(
         "sgd", help="optimizer that each worker uses; 'nesterov' is SGD with Nesterov momentum",
-        choices=registry.OPTIMIZERS, common=True,
+        choices=registry.OPTIMIZERS,
     )
 
 
@@ -315,13 +314,13 @@ class ScheduleFlags:
     epochs: float = flag(  # None until the data are read: training/core/data_split.py
         40,
         help="number of passes over the training data. For tables, the default depends on the number of rows",
-        check=LEARNING, common=True, when=STEPS,
+        check=LEARNING, when=STEPS,
     )
     scheduler: str = flag(
         "cosine",
         help="learning rate schedule. 'cosine' and 'linear' fall to 0. 'multistep' multiplies the rate by "
         "--gamma at each of the --milestones, and 'exponential' does so after every epoch", choices=registry.SCHEDULERS,
-        common=True, when=STEPS,
+        when=STEPS,
     )
     gamma: float = flag(
         0.1, help="factor that multiplies the learning rate at each milestone (--scheduler multistep) or after every "

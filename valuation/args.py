@@ -24,7 +24,7 @@ class ValuationConfig(Config):
 
     protocol: str = flag(
         "fedavg", "algorithm", "how the owners train together. 'fedavg' is federated averaging, and 'ridge' solves the "
-        "last layer of a frozen network exactly", choices=("fedavg", "ridge"), common=False,
+        "last layer of a frozen network exactly", choices=("fedavg", "ridge"),
     )
     server_weights: str = flag(
         "equal", "algorithm", "weights in the server's average. Here all owners always have the same weight",
@@ -35,9 +35,8 @@ class ValuationConfig(Config):
     )
     mode: str = flag(
         "ring", "graph", "has no effect here, because federated averaging needs no graph", choices=TOPOLOGIES,
-        common=False,
     )
-    local_steps: int = flag(1, "graph", "has no effect here; use --local_epochs", check=POSITIVE, common=False)
+    local_steps: int = flag(1, "graph", "has no effect here; use --local_epochs", check=POSITIVE)
     model: str = flag("mlp", "network", "network to train (docs/manual/networks.md)", choices=NETWORKS)
     partition: str | None = flag(
         "dirichlet", "partition", "how the training samples are divided among the owners (see python main.py --help)",

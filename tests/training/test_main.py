@@ -96,9 +96,9 @@ def test_help_has_the_flags_of_a_command_and_then_the_common_ones(kind, capsys):
     shown = re.findall(r"(?m)^  --(\w+)", help_of(kind, capsys))
     of_main = {f.name for f in dataclasses.fields(Config)}
     own = [f.name for f in dataclasses.fields(kind) if f.name not in of_main]
-    assert shown[0] == "help_all" and shown[1 : len(own) + 1] == own
-    common = shown[len(own) + 1 :]
-    assert {"dataset_name", "model", "num_workers", "lr", "seed", "run_name"} <= set(common) <= of_main
+    assert shown[: len(own)] == own
+    common = shown[len(own) :]
+    assert {"dataset_name", "model", "num_workers", "lr", "seeds", "run_name"} <= set(common) <= of_main
     assert 20 <= len(common) <= 32
     assert {f.metadata["group"] for f in dataclasses.fields(Config)} == set(GROUPS)
 

@@ -57,11 +57,11 @@ class ProtocolFlags:
     protocol: str = flag(
         "gossip", help="training algorithm. With 'gossip', each worker averages with its neighbours in the graph. With "
         "'fedavg', a server averages. With 'local', workers do not communicate. docs/manual/algorithms.md describes "
-        "all algorithms", choices=PROTOCOLS, marks="named", common=True,
+        "all algorithms", choices=PROTOCOLS, marks="named",
     )
     recipe: str | None = flag(
         None, help="take the defaults for a situation. The recipe 'skewed' suits workers whose classes differ widely "
-        "(docs/manual/algorithms.md)", choices=("skewed",), changes_results=False, common=True,
+        "(docs/manual/algorithms.md)", choices=("skewed",), changes_results=False,
     )
     order: str = flag(
         "atc", help="with --protocol gossip: when workers average. 'atc' (adapt, then combine) averages after the "

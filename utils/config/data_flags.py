@@ -60,12 +60,12 @@ class FileFlags:
 
     download: bool = flag(
         False, help="download the data set if its files are missing", changes_results=False, marks="own job",
-        common=True, when=DOWNLOADED,
+        when=DOWNLOADED,
     )
     image_size: int | None = flag(
         None, help="resize images to N x N pixels (default: keep their size; if their sizes differ, use the input size "
         "of the pretrained network). A fine-tuning enlarges small images batch by batch, by default to 128 pixels",
-        check=PIXELS, common=True,
+        check=PIXELS,
     )
     image_fit: str | None = flag(
         None, help="with --image_size: how an image becomes square. 'crop' cuts off its ends, 'pad' adds black bars, "
@@ -154,12 +154,11 @@ class ColumnFlags:
     label_column: str | None = flag(
         None, help="column that holds the labels: the classes or regression targets to predict (default: a column with "
         "a name such as label). For multi-label targets, give several columns of 1 and 0 as NAME,NAME", metavar="NAME",
-        common=True,
     )
     owner_column: str | None = flag(
         None, help="column of a table or of manifest.csv that names the owner of each sample, such as its author. Each "
         "owner becomes a worker (default for texts with --partition natural: a column with a name such as owner or "
-        "author)", metavar="NAME", common=True,
+        "author)", metavar="NAME",
     )
 
 

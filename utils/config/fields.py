@@ -91,18 +91,16 @@ def flag(
     metavar: str | None = None,
     when: When | tuple[When, ...] | None = None,
     marks: str | None = None,
-    common: bool | None = None,
 ) -> Any:
     """A field of a Config. ``group``: its section in --help, unless :func:`flag_group` gives it.
     ``choices``: names, or a registry, whose later entries count too. ``changes_results``:
     whether it changes the numbers of a run; paths, verbosity and plots do not, and are left out when two
     configurations are compared. ``metavar``: what --help calls its value. ``when``: in which configurations it counts
-    (default: in all). ``marks``: words of :data:`MARKS`. ``common``: whether --help shows a flag of main.py, or only
-    --help_all. A command that declares a flag of another one again takes over what it does not say of these three."""
+    (default: in all). ``marks``: words of :data:`MARKS`. A command that declares a flag of another one again takes over
+    what it does not say of these two."""
     metadata = {
         "group": group, "help": help, "choices": choices, "check": check, "changes_results": changes_results,
         "metavar": metavar, "when": (when,) if isinstance(when, When) else when, "marks": marks and marks.split(),
-        "common": common,
     }  # fmt: skip
     if unknown := set(metadata["marks"] or ()) - set(MARKS):
         raise TypeError(f"no such marks: {unknown}")
@@ -147,8 +145,7 @@ def select_group(config: Any, group: type) -> dict[str, Any]:
 
 @cache
 def declared(config_class: type, name: str, what: str) -> Sequence[Any]:
-    """What the declaration of a flag says of ``when``, ``marks`` or ``common``, or that of the flag in whose place it
-    stands."""
+    """What the declaration of a flag says of ``when`` or ``marks``, or that of the flag in whose place it stands."""
     for kind in config_class.__mro__:
         found = kind.__dict__.get("__dataclass_fields__", {}).get(name)
         if found is not None and found.metadata.get(what) is not None:

@@ -18,7 +18,7 @@ from decentralized.storage.origin_names import GIVEN
 from decentralized.utils.args import Config
 from decentralized.utils.config.conditions import check_options, drop_unused_options
 from decentralized.utils.config.defaults import choose_defaults, find_default
-from decentralized.utils.config.fields import GROUPS, OPTION, declared, read_type_hints
+from decentralized.utils.config.fields import GROUPS, OPTION, read_type_hints
 from decentralized.utils.config.from_record import read_recorded, recorded_fields, recorded_files
 from decentralized.utils.config.idle_flags import check_given, check_momentum
 from decentralized.utils.config.named_run import check_single_run, find_last_pruning, find_record, locate_named_run
@@ -46,8 +46,7 @@ EPILOG = (
     "unknown flag."
 )
 
-SCRIPTS = ("Config", "PruningConfig")  # the configurations of the two scripts
-OVERVIEW = {  # what their --help shows, as far as a script has these flags
+OVERVIEW = {  # what --help shows, as far as a command has these flags
     "the experiment": "pruning_algorithm train_ratio selection stage stage2_from dataset_name dataset_path download "
     "model num_workers mode alpha epochs flip_labels flip_kind score_formula seeds explain",
     "other data and training": "label_column checked_labels check_with image_size batch_size lr protocol device",
@@ -75,29 +74,22 @@ class Help(argparse.RawDescriptionHelpFormatter):
         return textwrap.wrap(" ".join(text.split()), width, break_on_hyphens=False)  # nor inside --no-dirichlet
 
 
-class _ShowHelp(argparse.Action):
-    """Print the help, without the flags in ``const``, and end."""
-
-    def __call__(self, parser, namespace, values, option_string=None):
-        for action in parser._actions:
-            if action.dest in self.const:
-                action.help = argparse.SUPPRESS
-        if self.const:
-            parser.epilog += f"\n\nThis list has the most common flags: --help_all shows {len(self.const)} more."
-        parser.print_help()
-        parser.exit()
-
-
 class _ShowOverview(argparse.Action):
-    """Print the flags of OVERVIEW, each with the first sentence of its help, and end. ``const``: the configuration."""
+    """Print a command's own flags, then those of OVERVIEW with the first sentence of their help, and end. ``const``:
+    the configuration."""
 
     def __call__(self, parser, namespace, values, option_string=None):
-        fields, hints = self.const.__dataclass_fields__, read_type_hints(self.const)
+        fields, hints = {f.name: f for f in dataclasses.fields(self.const)}, read_type_hints(self.const)
         epilog = f"Square brackets show defaults. --help_all explains all {len(fields)} flags in full."
         overview = Parser(
             parser.prog, usage=parser.usage, description=parser.description, epilog=epilog, formatter_class=Help,
             add_help=False,
         )  # fmt: skip
+        if self.const.__name__ != "PruningConfig":  # OVERVIEW chooses among its many own flags
+            group = overview.add_argument_group("this command")
+            for name in fields:
+                if name not in Config.__dataclass_fields__:
+                    add_flag(group, fields[name], hints[name])
         for title, names in OVERVIEW.items():
             group = overview.add_argument_group(title)
             for name in filter(fields.get, names.split()):
@@ -244,20 +236,18 @@ class _Boolean(argparse.Action):
         setattr(namespace, self.dest, value != negated)
 
 
-def add_flags(parser: Parser, config_class: type[Config], has_overview: bool = False) -> None:
-    """All flags of a configuration in their groups, a command's own groups and the common flags first."""
+def add_flags(parser: Parser, config_class: type[Config]) -> None:
+    """Add all flags of a configuration in their groups. A command's own groups and the flags of OVERVIEW come first."""
     fields, hints = dataclasses.fields(config_class), read_type_hints(config_class)
-    # --help leaves those flags of main.py that are not common to --help_all.
-    rare = [f.name for f in dataclasses.fields(Config) if not declared(config_class, f.name, "common")]
-    show: dict[str, Any] = {"action": _ShowHelp, "nargs": 0, "dest": "help", "default": argparse.SUPPRESS}
-    short = {"action": _ShowOverview, "const": config_class} if has_overview else {"const": rare}
-    parser.add_argument("-h", "--help", help="show the common flags", **show | short)
-    parser.add_argument("--help_all", const=(), help=f"show all {len(fields)} flags", **show)
+    overview = {"action": _ShowOverview, "const": config_class, "nargs": 0, "default": argparse.SUPPRESS}
+    parser.add_argument("-h", "--help", help="show the common flags", **overview)
+    parser.add_argument("--help_all", action="help", help=f"show all {len(fields)} flags")
+    common = " ".join(OVERVIEW.values()).split()
     names = dict.fromkeys(f.metadata["group"] for f in fields)
     names = [*(name for name in names if name not in GROUPS), *(name for name in GROUPS if name in names)]
     groups = {name: parser.add_argument_group(name) for name in names}
     first_flags: dict[tuple[str, ...], str] = {}
-    for f in sorted(fields, key=lambda f: f.name in rare):
+    for f in sorted(fields, key=lambda f: f.name not in common):
         choices = tuple(f.metadata["choices"] or ())
         add_flag(groups[f.metadata["group"]], f, hints[f.name], like=first_flags.get(choices, ""))
         if len(choices) >= LONG_LIST:
@@ -278,7 +268,7 @@ def make_parser(config_class: type[Config], description: str) -> Parser:
         add_help=False,
     )
     parser.lists_all = "--help_all"
-    add_flags(parser, config_class, has_overview=config_class.__name__ in SCRIPTS)
+    add_flags(parser, config_class)
     return parser
 
 

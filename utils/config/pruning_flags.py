@@ -245,7 +245,7 @@ class InfluenceFlags:
     explain: tuple[str, ...] = flag(
         (), help="find the training samples with the largest effect on some predictions. Give 'wrong' for the wrong "
         "predictions on the test set, or the numbers of test samples, or files with new inputs",
-        metavar="wrong|ID|FILE", common=True,
+        metavar="wrong|ID|FILE",
     )
     edges: bool = flag(
         False, help="estimate how much each edge of the graph changed the validation loss, in every round "

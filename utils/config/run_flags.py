@@ -34,30 +34,30 @@ class FolderFlags:
 
     seed: int = flag(
         0, help="random seed for the partition, the initial parameters, the batches and the graph", check=NOT_NEGATIVE,
-        marks="named", common=True,
+        marks="named",
     )
     seeds: int = flag(
         1, help="train N runs with the seeds --seed, --seed + 1, ..., and report their mean and standard deviation",
-        check=SEEDS, changes_results=False, common=True,
+        check=SEEDS, changes_results=False,
     )
     results_dir: str = flag(
-        "results", help="folder that holds all runs", changes_results=False, metavar="FOLDER", common=True,
+        "results", help="folder that holds all runs", changes_results=False, metavar="FOLDER",
         when=OWN_PLACE,
     )
     run_name: str | None = flag(
         None, help="name of this run's folder in --results_dir (default: made from the main settings)",
-        changes_results=False, marks="here", common=True, when=OWN_PLACE,
+        changes_results=False, marks="here", when=OWN_PLACE,
     )
     config: str | None = flag(
         None, help="repeat a run with the settings in its config.json. Other flags override these settings",
-        changes_results=False, metavar="FILE", common=True,
+        changes_results=False, metavar="FILE",
     )
     resume: bool = flag(
         False, help="continue this run from its last checkpoint, or start it if it has no checkpoint",
-        changes_results=False, marks="here", common=True,
+        changes_results=False, marks="here",
     )
     overwrite: bool = flag(
-        False, help="replace this run if it exists", changes_results=False, marks="here", common=True, when=REPLACES,
+        False, help="replace this run if it exists", changes_results=False, marks="here", when=REPLACES,
     )
 
     def check_together(self: Any) -> None:
@@ -80,10 +80,10 @@ class RecordFlags:
         None, help="number of rounds between evaluations on the validation set (default: one epoch; without "
         "--patience, longer if evaluations would take much of the time)", check=POSITIVE,
     )
-    plots: bool = flag(True, help="write plots and report.html at the end", changes_results=False, common=True)
+    plots: bool = flag(True, help="write plots and report.html at the end", changes_results=False)
     compare_alone: bool | None = flag(
         None, help="also train each worker alone, to show what it gains from the others (default: on for small runs, "
-        "unless you give --no-plots)", changes_results=False, common=True, when=SENDS,
+        "unless you give --no-plots)", changes_results=False, when=SENDS,
     )
     personal: bool | None = flag(
         None, help="after training, fit a personal model for each worker to its own samples (default: on if the "
@@ -108,7 +108,7 @@ class MachineFlags:
     device: str = flag(
         "auto", help="where to train: cpu, cuda (a GPU), cuda:K (GPU number K), or auto (a GPU if one works; "
         "a stored run keeps its device if that is there)",
-        changes_results=False, marks="own", common=True,
+        changes_results=False, marks="own",
     )
     amp: bool = flag(
         False, help="train and compute features in mixed precision with bfloat16. This is faster on recent GPUs, on "
