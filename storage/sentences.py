@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Any
 
 import numpy as np
+from tabulate import tabulate
 
 from decentralized.storage.folder_reader import RunFolder
 from decentralized.storage.run_result import Interval, Metric, Result, spell_metric
@@ -201,12 +202,9 @@ def describe_relation(change: Interval, metric: Metric) -> str:
     return BETTER if (low > 0) == metric.higher_is_better else WORSE
 
 
-def align_columns(rows: list[list[str]], is_left: bool = False) -> str:
-    """Return rows as a table: the first column begins at the left, the others end at the right unless ``is_left``."""
-    pad = str.ljust if is_left else str.rjust
-    widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
-    lines = []
-    for first, *others in rows:
-        cells = [pad(cell, width) for cell, width in zip(others, widths[1:], strict=True)]
-        lines.append("  ".join([first.ljust(widths[0]), *cells]).rstrip())
-    return "\n".join(lines)
+def align_columns(rows: Sequence[Sequence[str]], is_left: bool = False, sides: Sequence[str] = ("left",)) -> str:
+    """Return rows as a table. ``sides`` aligns the first columns; the others end at the right unless ``is_left``."""
+    other_side = "left" if is_left else "right"
+    return tabulate(
+        rows, tablefmt="plain", colalign=sides, stralign=other_side, disable_numparse=True, preserve_whitespace=True
+    )

@@ -14,6 +14,7 @@ from typing import Any
 import numpy as np
 from scipy import stats
 
+from decentralized.storage.sentences import align_columns
 from decentralized.utils.statistics import mean_interval
 
 FIGURES = ("cosine", "relative_l1", "max_error", "kendall_tau")
@@ -33,22 +34,20 @@ def judged(values_N: np.ndarray, truth_N: np.ndarray) -> dict[str, float | None]
 
 def table(record: dict[str, Any]) -> str:
     """What is printed of one seed: a line a method."""
-    names = _name_owners(record)
-    width = max(9, *(len(name) + 1 for name in names))
-    head = f"{'':15s}" + "".join(f"{name:>{width}s}" for name in names)
-    lines = [f"{head}{'cosine':>9s}{'rel. L1':>9s}{'largest error':>15s}{'Kendall tau':>13s}{'seconds':>9s}"]
+    rows = [["", *_name_owners(record), "cosine", "rel. L1", "largest error", "Kendall tau", "seconds"]]
     if record["truth"] is not None:
-        row = "".join(f"{value:{width}.4f}" for value in record["truth"])
-        lines.append(f"{'Shapley value':15s}{row}{'':46s}{record['truth_seconds']:9.1f}")
+        blanks = [""] * len(FIGURES)
+        rows.append(["Shapley value", *_format_values(record["truth"]), *blanks, _cell(record["truth_seconds"], 1)])
     if record.get("truth_error") is not None:
-        row = "".join(f"{value:{width}.4f}" for value in record["truth_error"])
-        lines.append(f"{'standard error':15s}{row}")
+        rows.append(["standard error", *_format_values(record["truth_error"])])
     for name, found in record["methods"].items():
-        row = "".join(f"{value:{width}.4f}" for value in found["values"])
-        shown = [_cell(found.get(figure), digits) for figure, digits in zip(FIGURES, (4, 3, 4, 2), strict=True)]
-        figures = f"{shown[0]:>9s}{shown[1]:>9s}{shown[2]:>15s}{shown[3]:>13s}{found['seconds']:9.1f}"
-        lines.append(f"{name:15s}{row}{figures}")
-    return "\n".join(lines)
+        figures = [_cell(found.get(figure), digits) for figure, digits in zip(FIGURES, (4, 3, 4, 2), strict=True)]
+        rows.append([name, *_format_values(found["values"]), *figures, _cell(found["seconds"], 1)])
+    return align_columns(rows)
+
+
+def _format_values(values: Sequence[float]) -> list[str]:
+    return [f"{value:.4f}" for value in values]
 
 
 def describe_most_valuable(record: dict[str, Any]) -> str:
@@ -88,12 +87,12 @@ def over_seeds(records: Sequence[dict[str, Any]]) -> dict[str, dict[str, list[fl
 
 def table_over_seeds(summary: dict[str, dict[str, list[float | None]]], seeds: int) -> str:
     """A line a method: mean and interval."""
-    lines = [f"{'over ' + str(seeds) + ' seeds':15s}{'cosine':>26s}{'relative L1 error':>26s}{'Kendall tau':>26s}"]
+    rows = [[f"over {seeds} seeds", "cosine", "relative L1 error", "Kendall tau"]]
     for name, figures in summary.items():
         cells = [_interval(figures.get(figure), digits) for figure, digits in
                  (("cosine", 4), ("relative_l1", 3), ("kendall_tau", 2))]  # fmt: skip
-        lines.append(f"{name:15s}" + "".join(f" {cell:>25s}" for cell in cells))
-    return "\n".join(lines)
+        rows.append([name, *cells])
+    return align_columns(rows)
 
 
 def _cell(value: float | None, digits: int) -> str:

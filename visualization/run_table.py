@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import difflib
-import itertools
 import math
 import shutil
 import textwrap
@@ -14,7 +13,7 @@ from decentralized.storage.folder_reader import RunFolder
 from decentralized.storage.pruning_sentences import spell_method
 from decentralized.storage.run_files import PathLike
 from decentralized.storage.run_result import Metric, spell_metric
-from decentralized.storage.sentences import format_value
+from decentralized.storage.sentences import align_columns, format_value
 from decentralized.utils.errors import UsageError
 from decentralized.utils.wording import count_noun
 from decentralized.visualization.drawing.fonts import measure_text
@@ -41,7 +40,7 @@ from decentralized.visualization.spreadsheet import write_table
 
 USUAL_WIDTH = 100  # letters of a line, where the output is no terminal
 NARROWEST = 14  # letters of a column that is wrapped
-GAP = "  "
+GAP = 2  # letters between the columns of align_columns
 Column = list[str]  # its heading, and then a text for each run
 
 
@@ -164,7 +163,7 @@ def _measure_column(column: Column) -> int:
 
 
 def _measure_table(columns: Sequence[Column]) -> int:
-    return sum(map(_measure_column, columns)) + len(GAP) * (len(columns) - 1)
+    return sum(map(_measure_column, columns)) + GAP * (len(columns) - 1)
 
 
 def _align(columns: Sequence[Column], width: float = math.inf) -> str:
@@ -174,21 +173,16 @@ def _align(columns: Sequence[Column], width: float = math.inf) -> str:
     while excess > 0 and max(widths) > NARROWEST:
         widths[widths.index(max(widths))] -= 1
         excess -= 1
-    lines = []
-    for texts in zip(*columns, strict=True):
-        cells = [_wrap(text, room) for text, room in zip(texts, widths, strict=True)]
-        for parts in itertools.zip_longest(*cells, fillvalue=""):
-            padded = [part + " " * (room - measure_text(part)) for part, room in zip(parts, widths, strict=True)]
-            lines.append(GAP.join(padded).rstrip())
-    return "\n".join(lines)
+    wrapped = [[_wrap(text, room) for text in column] for column, room in zip(columns, widths, strict=True)]
+    return align_columns(list(zip(*wrapped, strict=True)), is_left=True)
 
 
-def _wrap(text: str, width: int) -> list[str]:
+def _wrap(text: str, width: int) -> str:
     """Return a text as lines of this width, of which the later ones are indented."""
     if measure_text(text) <= width:
-        return [text]
+        return text
     letters = width if measure_text(text) <= len(text) else width // 2  # letters of East Asia are twice as wide
-    return textwrap.wrap(text, letters, subsequent_indent=" ", break_on_hyphens=False)
+    return textwrap.fill(text, letters, subsequent_indent=" ", break_on_hyphens=False)
 
 
 def write_csv(path: PathLike, rows: Sequence[Row]) -> None:

@@ -15,6 +15,7 @@ from typing import Any
 import numpy as np
 
 from decentralized.storage.run_files import PathLike
+from decentralized.storage.sentences import align_columns
 from decentralized.utils.config.parser import Parser
 from decentralized.utils.process.command import command, leave
 from decentralized.visualization.reading.sample_scores import Row, load_rows
@@ -61,20 +62,8 @@ def choose(rows: Sequence[Row], lowest: int | None, highest: int | None) -> list
 def table(rows: Sequence[Row]) -> str:
     """The rows under a line of names, in columns."""
     names = columns_of(rows)
-    cells = [
-        names,
-        *([str(row.id), f"{row.score:+.4g}", row.owner, row.label, row.source, row.text] for row in rows),
-    ]
-    widths = [max(len(line[c]) for line in cells) for c in range(len(names))]
-    right = ("id", "score")
-    lines = (
-        "  ".join(
-            cell.rjust(width) if name in right else cell.ljust(width)
-            for cell, width, name in zip(line, widths, names, strict=False)
-        ).rstrip()
-        for line in cells
-    )
-    return "\n".join(lines)
+    cells = [[str(row.id), f"{row.score:+.4g}", row.owner, row.label, row.source, row.text] for row in rows]
+    return align_columns([names, *(line[: len(names)] for line in cells)], is_left=True, sides=("right", "right"))
 
 
 def columns_of(rows: Sequence[Row]) -> tuple[str, ...]:

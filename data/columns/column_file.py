@@ -27,6 +27,7 @@ from decentralized.data.tables.cell_values import MARKS, ORDERS
 from decentralized.data.tables.notation import NO_NUMBER, PROTECTED, spell_category, write_cells
 from decentralized.data.tables.separated_text import SAMPLE
 from decentralized.data.tables.table_files import one_line, plain_name, read_table
+from decentralized.storage.sentences import align_columns
 from decentralized.utils.errors import UsageError, unknown_name
 from decentralized.utils.files import encode_csv, protect_cell
 from decentralized.utils.wording import count_noun
@@ -231,8 +232,7 @@ def _align_rows(rows: Sequence[Sequence[str]]) -> list[str]:
     short_rows = []
     for row in (HEADER, *rows):
         short_rows.append([row[k] if k == fields[-1] else _shorten_cell(row[k]) for k in fields])
-    widths = [max(map(len, cells)) for cells in zip(*short_rows, strict=True)]
-    return ["  " + "  ".join(map(str.ljust, row, widths)).rstrip() for row in short_rows]
+    return [f"  {line}" for line in align_columns(short_rows, is_left=True).split("\n")]
 
 
 def _shorten_cell(cell: str) -> str:

@@ -35,7 +35,7 @@ from decentralized.storage.pruning_sentences import (
     spell_method,
 )
 from decentralized.storage.run_result import Metric
-from decentralized.storage.sentences import WORSE, describe_relation
+from decentralized.storage.sentences import WORSE, align_columns, describe_relation
 from decentralized.training.measuring.final_result import figures_of, measure_lead
 from decentralized.training.measuring.guessing import is_guessing_classes
 from decentralized.training.measuring.owner_figures import compute_answers
@@ -263,16 +263,10 @@ def make_comparison(verdict: Verdict, pruning: Pruning) -> dict[str, Any]:
 
 def tabulate_results(verdict: Verdict, names: Sequence[str]) -> list[str]:
     """Return a row for each model, with the team's results on the left and the owner's part on the right."""
-    team_heading = f"team: {verdict.team.test_samples:,} tested"
-    own_heading = f"you: {verdict.own.test_samples:,} tested"
-    columns = f"{'samples':>12}{'accuracy':>10}{'loss':>8}"
-    names = names[: len(verdict.team.losses)]
-    width = max(map(len, names))
-    lines = [f"{'':{width}}{team_heading:>30}{own_heading:>30}", f"{'trained on':{width}}{columns}{columns}"]
-    for model, name in enumerate(names):
-        line = f"{name:{width}}"
-        for results in verdict.team, verdict.own:
-            accuracy = ACCURACY.format(results.accuracies[model])
-            line += f"{results.training_samples[model]:12,}{accuracy:>10}{results.losses[model]:8.3f}"
-        lines.append(line)
-    return lines
+    columns = ["\n".join(["", "trained on", *names[: len(verdict.team.losses)]])]
+    for whose, results in ("team", verdict.team), ("you", verdict.own):
+        rows = [["   samples", "accuracy", "loss"]]  # the indentation parts the two sides
+        for samples, accuracy, loss in zip(results.training_samples, results.accuracies, results.losses, strict=False):
+            rows.append([f"{samples:,}", ACCURACY.format(accuracy), f"{loss:.3f}"])
+        columns.append(f"{whose}: {results.test_samples:,} tested\n{align_columns(rows, sides=())}")
+    return align_columns([columns]).split("\n")
