@@ -227,7 +227,7 @@ def machine_memory(device: torch.device) -> float:
 
 def machine(device: torch.device) -> dict[str, Any]:
     """What the figures were measured on: processor, cores, load before the run, versions."""
-    capabilities: dict[str, Any] = getattr(torch.cpu, "get_capabilities", dict)()
+    capabilities = torch.cpu.get_capabilities()
     record = {
         "processor": capabilities.get("cpu_name") or "unknown",
         "cores": cores(),

@@ -3,9 +3,7 @@
 from __future__ import annotations
 
 import os
-import platform
 from enum import Enum
-from pathlib import Path
 from typing import NamedTuple
 
 import torch
@@ -52,25 +50,10 @@ def find_support() -> Support:
 
 def read_processor() -> Processor:
     """Return what PyTorch knows of this processor."""
-    if hasattr(torch.cpu, "get_capabilities"):  # from PyTorch 2.11 on
-        capabilities = torch.cpu.get_capabilities()
-        return Processor(
-            has_amx=bool(capabilities.get("amx_bf16")),
-            has_instructions=bool(capabilities.get("avx512_bf16") or capabilities.get("bf16")),
-            is_amd="AMD" in capabilities.get("cpu_name", ""),
-            is_avx2_only=bool(capabilities.get("avx2")) and not capabilities.get("avx512_f"),
-        )
+    capabilities = torch.cpu.get_capabilities()
     return Processor(
-        has_amx=getattr(torch.cpu, "_is_amx_tile_supported", lambda: False)(),
-        has_instructions=getattr(torch.cpu, "_is_avx512_bf16_supported", lambda: False)(),
-        is_amd="AMD" in describe_cpu(),
-        is_avx2_only=torch.backends.cpu.get_cpu_capability() == "AVX2",
+        has_amx=bool(capabilities.get("amx_bf16")),
+        has_instructions=bool(capabilities.get("avx512_bf16") or capabilities.get("bf16")),
+        is_amd="AMD" in capabilities.get("cpu_name", ""),
+        is_avx2_only=bool(capabilities.get("avx2")) and not capabilities.get("avx512_f"),
     )
-
-
-def describe_cpu() -> str:
-    """Return the system's text about the processor, which names its maker."""
-    try:
-        return Path("/proc/cpuinfo").read_text(encoding="utf-8")
-    except OSError:  # not Linux
-        return platform.processor()

@@ -276,13 +276,6 @@ def test_the_support_follows_the_processor_and_the_limit(has_kernels, capabiliti
     assert bfloat16.find_support() is expected
 
 
-def test_pytorch_2_10_is_asked_by_its_private_functions(monkeypatch):
-    monkeypatch.delattr(torch.cpu, "get_capabilities", raising=False)
-    monkeypatch.setattr(torch.cpu, "_is_amx_tile_supported", lambda: True, raising=False)
-    monkeypatch.delattr(torch.cpu, "_is_avx512_bf16_supported", raising=False)
-    assert bfloat16.read_processor()[:2] == (True, False)
-
-
 @pytest.mark.parametrize(
     ("capabilities", "expected"),
     [
@@ -292,7 +285,7 @@ def test_pytorch_2_10_is_asked_by_its_private_functions(monkeypatch):
     ],
 )
 def test_a_processor_is_known_by_its_capabilities(capabilities, expected, monkeypatch):
-    monkeypatch.setattr(torch.cpu, "get_capabilities", lambda: capabilities, raising=False)
+    monkeypatch.setattr(torch.cpu, "get_capabilities", lambda: capabilities)
     assert bfloat16.read_processor() == expected
 
 
