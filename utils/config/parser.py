@@ -241,7 +241,7 @@ def add_flags(parser: Parser, config_class: type[Config]) -> None:
     fields, hints = dataclasses.fields(config_class), read_type_hints(config_class)
     overview = {"action": _ShowOverview, "const": config_class, "nargs": 0, "default": argparse.SUPPRESS}
     parser.add_argument("-h", "--help", help="show the common flags", **overview)
-    parser.add_argument("--help_all", action="help", help=f"show all {len(fields)} flags")
+    parser.add_argument("--help_all", action="help", dest="help", help=f"show all {len(fields)} flags")
     common = " ".join(OVERVIEW.values()).split()
     names = dict.fromkeys(f.metadata["group"] for f in fields)
     names = [*(name for name in names if name not in GROUPS), *(name for name in GROUPS if name in names)]
