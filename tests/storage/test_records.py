@@ -336,6 +336,6 @@ def test_records_is_a_leaf():
         return {name for name in names if name.split(".")[0] not in sys.stdlib_module_names}
 
     tree = ast.parse(Path(records.__file__).read_text())
-    names = ("errors", "files", "stored.checked_json", "stored.folder_reader", "stored.run_result")
-    leaves = {f"decentralized.utils.{name}" for name in names}
+    names = ("utils.errors", "utils.files", "storage.checked_json", "storage.folder_reader", "storage.run_result")
+    leaves = {f"decentralized.{name}" for name in names}
     assert imported(ast.walk(tree)) == {"numpy", *leaves}
