@@ -56,7 +56,7 @@ def main(argv: list[str]) -> int:
 
 
 def run(config: PruningConfig) -> dict[str, Any]:
-    """Run the experiment with one seed. Return the records of its comparison, audit and sweep, by name."""
+    """Run the experiment with one seed. Return the records of its comparison and its audit, by name."""
     if config.stage == 1:
         print_stage1(config, run_stage1(config))
         return {}
@@ -66,7 +66,7 @@ def run(config: PruningConfig) -> dict[str, Any]:
 
     # 1. Stage 1: train on all samples, or open that run if it is finished.
     stage1 = open_stage1(config, introduce_pruning, is_replayed=needs_training(config))
-    results = inspect_stage1(stage1)  # --audit, --sweep, --edges and --explain
+    results = inspect_stage1(stage1)  # --audit, --edges and --explain
     if method := config.prunes_by:  # --pruning_algorithm, by default if
         share, tried_shares = choose_ratio(stage1, method) if config.chooses else (config.train_ratio, None)
 

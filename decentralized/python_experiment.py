@@ -30,7 +30,7 @@ from decentralized.utils.errors import UsageError
 from decentralized.utils.process.progress import say
 from decentralized.utils.registry import INFLUENCE, NETWORKS, SELECTION_RULES, Selection
 
-RENAMED = {"mode": "graph", "pruning_algorithm": "methods", "train_ratio": "keep", "sweep": "keep"}
+RENAMED = {"mode": "graph", "pruning_algorithm": "methods", "train_ratio": "keep"}
 
 
 def experiment(

@@ -38,7 +38,7 @@ from decentralized.utils.user_code import parse_options
 from decentralized.visualization.experiment_page import choose_record_path, publish_experiment
 
 WITHIN_CELL = ("train_ratio", "pruning_algorithm", "selection")  # flags whose values share a stage 1
-OTHER_JOBS = ("sweep", "choose_ratio", "audit", "smoothness", "edges", "explain", "wrong_labels", "compare_alone")
+OTHER_JOBS = ("choose_ratio", "audit", "smoothness", "edges", "explain", "wrong_labels", "compare_alone")
 
 
 @dataclass(frozen=True)
@@ -162,8 +162,10 @@ def check_experiment(config: PruningConfig, axes: Mapping[str, Any]) -> None:
     """Raise :class:`UsageError` for flags that an experiment cannot follow."""
     for name in OTHER_JOBS:
         if getattr(config, name):
-            remedy = "give the shares to --train_ratio" if name == "sweep" else "run it for one setting at a time"
-            raise UsageError(f"{name_flag(name)} cannot be combined with several values of other flags: {remedy}.")
+            raise UsageError(
+                f"{name_flag(name)} cannot be combined with several values of other flags: run it for one setting at a "
+                "time."
+            )
     check_options(config, (), config.stage2_option)
     for name in parse_options(config.stage2_option):
         if name_option(name, grid.GridConfig) in axes:

@@ -1,4 +1,4 @@
-"""Train again and compare. Every stage 2 comes this way: of a pruning, a sweep, an experiment and ``--wrong_labels``.
+"""Train again and compare. Every stage 2 comes this way: of a pruning, an experiment and ``--wrong_labels``.
 
 stage2/stage2_plan.py says how a stage 2 and its controls train.
 """
@@ -73,7 +73,7 @@ def train_and_compare(
 
 
 def train_again(stage1: FinishedRun, stage2: Stage2, reuse: bool = True) -> Trained:
-    """Train a stage 2 that gets no comparison of its own: a control, or a point of a sweep."""
+    """Train a stage 2 that gets no comparison of its own."""
     return train_by_plan(stage1, resolve_plan(stage1, stage2), reuse)
 
 

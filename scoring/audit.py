@@ -255,10 +255,10 @@ def find_flipped_labels(stage1: Stage1, scores: Mapping[str, Tensor]) -> Detecti
 
 
 def print_flipped_labels(stage1: Stage1) -> dict[str, Detection]:
-    """Print a line for each method by which this run was pruned or swept (an audit has printed its own), and return the
+    """Print a line for the method by which this run was pruned (an audit has printed its own), and return the
     measurements as ``mislabel``; nothing where no labels were flipped."""
     config = stage1.config
-    asked = [config.prunes_by or "noprune", *(config.methods if config.audit or config.sweep else ())]
+    asked = [config.prunes_by or "noprune", *(config.methods if config.audit else ())]
     methods = [method for method in dict.fromkeys(asked) if method != "noprune"]
     if not methods or not stage1.job.corruption.get("flipped"):
         return {}

@@ -43,7 +43,7 @@ SMALLEST_EPS = 1e-3  # of Adam, for language models
 
 def list_named_methods(config: PruningConfig) -> list[str]:
     """Return the scoring methods that a command prunes by, compares, or names for ``--explain``."""
-    methods = [config.prunes_by, config.explains_by, *(config.methods if config.audit or config.sweep else ())]
+    methods = [config.prunes_by, config.explains_by, *(config.methods if config.audit else ())]
     return [method for method in methods if method and method != "noprune"]
 
 

@@ -130,8 +130,8 @@ def find_explainer(stage1: Stage1) -> str:
 
 def list_ranking_methods(config: PruningConfig, selection: str) -> set[str]:
     """Return the methods that prune by their highest scores. Other selections do not need reliable scores."""
-    asked = [config.prunes_by or "noprune", *(config.methods if config.sweep else ())]
-    return set(asked) - {*UNSCORED, *BASELINES} if get_selection_entry(selection).is_ranking else set()
+    methods = {config.prunes_by or "noprune"} - {*UNSCORED, *BASELINES}
+    return methods if get_selection_entry(selection).is_ranking else set()
 
 
 def warn_of_flags(
@@ -143,8 +143,8 @@ def warn_of_flags(
         if reason := doubt(method):
             doubts.setdefault(reason, []).append(spell_method(method))
     lines = [describe_doubt(names, why) for why, names in doubts.items()]
-    ratios = [*config.sweep, *([config.train_ratio] if config.prunes_by in pruning and not config.chooses else [])]
-    removed = 1 - min((ratio for ratio in ratios if ratio != AUTO), default=1) ** (1 / config.prune_steps)
+    kept = 1 if config.train_ratio == AUTO or config.chooses else config.train_ratio
+    removed = 1 - kept ** (1 / config.prune_steps)
     if pruning and removed >= MOST_REMOVED:
         lines.append(
             f"removing {100 * removed:.0f} % of the samples at once is beyond what scores can predict: add "

@@ -36,7 +36,7 @@ OF_ADAM = 10  # further matrices: the derivatives of two steps, and the adjoints
 def list_scoring_methods(config: PruningConfig, job: Job | None = None) -> list[str]:
     """Return the methods by which a command scores. A bare ``--stage 1`` names none."""
     methods = [config.pruning_algorithm if config.stage == 1 else config.prunes_by]
-    if config.audit or config.sweep:
+    if config.audit:
         methods += config.methods
     if config.edges:
         methods.append(EXACT_METHOD)

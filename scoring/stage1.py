@@ -379,7 +379,7 @@ def select_methods(config: PruningConfig) -> PruningConfig:
         return has_steps or name == "noprune" or not load_method(name).needs_steps
 
     if asked == PruningConfig.methods:
-        is_compared = is_of_user(INFLUENCE, first) and (config.audit or bool(config.sweep))
+        is_compared = is_of_user(INFLUENCE, first) and config.audit
         asked = tuple(dict.fromkeys((*filter(is_fit, asked), *[first] * is_compared)))
     if unfit := [name for name in (first, *asked) if not is_fit(name)]:
         raise UsageError(describe_missing_steps(unfit[0], config))

@@ -163,7 +163,7 @@ def has_fallen_back(record: Mapping[str, Any]) -> bool:
 
 
 def find_unpruned(record: Mapping[str, Any]) -> str:
-    """Return the stage of a comparison or a sweep that has trained the network of stage 2 on all samples."""
+    """Return the stage of a comparison that has trained the network of stage 2 on all samples."""
     return "equal_steps" if record.get("models") else "stage1"
 
 
@@ -381,7 +381,7 @@ def describe_causes(selection: str | None) -> str:
 
 def name_causes(selection: str) -> str:
     """Return all that decides which samples a selection keeps."""
-    has_check = get_selection_entry(selection.partition(" or ")[0]).has_label_check
+    has_check = get_selection_entry(selection).has_label_check
     return "scores, selection and label check" if has_check else "scores and selection"
 
 
@@ -486,7 +486,7 @@ def explain_selections(selections: Sequence[str | None]) -> list[str]:
 
 
 def suggest_pruning(record: Mapping[str, Any], share: float) -> list[str]:
-    """Return what to try after a comparison or sweep whose smallest ``share`` is small, unless nothing was lost."""
+    """Return what to try after a comparison whose ``share`` is small, unless nothing was lost."""
     if record.get("algorithm") in ("noprune", *CLEANINGS) or record.get("is_guessing") or has_fallen_back(record):
         return []
     if (change := record.get(f"over_{find_unpruned(record)}")) is not None:
@@ -568,57 +568,18 @@ def _name_share(record: Mapping[str, Any]) -> str:
     return AUTO if record.get("is_auto") else format_share(record["ratio"])
 
 
-def describe_sweep(record: Mapping[str, Any], has_advice: bool = True) -> str:
-    """Return a table of the test metric, with a row for each method and a column for each share of samples kept.
-    ``has_advice``: as of :func:`describe_comparison`."""
-    metric = Metric.of(record)
-    key = f"test_{metric.name}"
-    rows = [[f"test {metric.words}", *(f"{format_share(ratio)} kept" for ratio in record["ratios"])]]
-    for method, entry in record["methods"].items():
-        deviations = entry.get(f"{key}_std") or [None] * len(entry[key])
-        cells = [format_value(metric, value, std) for value, std in zip(entry[key], deviations, strict=True)]
-        rows.append([name_swept_method(method, record), *cells])
-    unpruned = [
-        f"{name} {format_value(metric, record[stage][key], record[stage].get(f'{key}_std'))}"
-        for stage, name in name_unpruned(record).items()
-        if stage in record
-    ]
-    lines = [align_columns(rows), ", ".join(unpruned), *list_sweep_notes(record, has_advice)]
-    return "\n".join(filter(None, lines))
-
-
-def list_sweep_notes(record: Mapping[str, Any], has_advice: bool = True) -> list[str]:
-    """Return the lines under the table of a sweep: how its stages 2 were trained, what they cost, and advice."""
-    smallest = min(record["ratios"], default=1)
+def list_sweep_notes(record: Mapping[str, Any]) -> list[str]:
+    """Return what a stored sweep says of how its samples were chosen, and how its stages 2 were trained."""
     lines = describe_triage(record.get("triage")) + _describe_missing_evidence(record)
     if record.get("judge"):
         lines.append(describe_judge(record["judge"], record["judge_accuracy"]))
     if training := describe_stage2_training(record):
         lines.append(f"the pruned runs were trained with {training}")
-    if has_too_few_seeds(record):
-        lines.append(f"{TOO_FEW_SEEDS} the methods apart; use --seeds 5")
     if record.get("is_distilled"):
         lines.append(STILL_ACTING)
     if record.get("is_continued"):
         lines.append(STILL_IN_WEIGHTS)
-    if causes := describe_causes(record.get("selection")):
-        lines.append(causes)
-    if cost := describe_growing_cost(record, smallest):
-        lines.append(cost)
-    if has_advice:
-        lines += explain_selections(str(record.get("selection")).split(" or "))
-    if has_advice and smallest <= SMALL_SHARE:
-        lines += suggest_pruning(record, smallest)
     return lines
-
-
-def name_swept_method(method: str, sweep: Mapping[str, Any]) -> str:
-    """Return a method of a sweep with its selection. Where a sweep compares selections, its methods are called like
-    "if (cover)"."""
-    for selection in list_recorded_selections():
-        if method.endswith(f" ({selection})"):
-            return name_pruning({"algorithm": method.removesuffix(f" ({selection})"), "selection": selection})
-    return name_pruning({"algorithm": method, **{key: sweep.get(key) for key in ("selection", "is_centred")}})
 
 
 def describe_choice(record: Mapping[str, Any]) -> str:

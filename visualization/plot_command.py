@@ -119,8 +119,8 @@ def main(argv: Sequence[str] | None = None) -> None:
         "--names",
         nargs="+",
         metavar="TEXT",
-        help="names of the runs or stages in the legend, in the order in which you gave them. For an experiment or a "
-        "sweep, name all curves, or some as OLD=NEW",
+        help="names of the runs or stages in the legend, in the order in which you gave them. For an experiment, "
+        "name all curves, or some as OLD=NEW",
     )
     paper.add_argument(
         "--width",

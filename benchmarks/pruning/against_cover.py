@@ -5,7 +5,7 @@
     python -m benchmarks.pruning.against_cover --model_B mlp       also train another network on the same samples
 
 Differences are paired by seed, with 95 % t intervals. The method is ``if`` unless --pruning_algorithm names another.
---stage2_epochs applies to --model_B alone. python -m benchmarks.pruning.sweep_picture draws the results.
+--stage2_epochs applies to --model_B alone.
 """
 
 from __future__ import annotations

@@ -6,7 +6,7 @@
 Settings and seeds can run side by side. Stage 2 starts anew, with the steps of stage 1 unless a row says otherwise.
 "Margin" gives triage one minus the margin in place of IF's sizes.
 "No border" keeps the influential samples of small data too. "Five folds" gives IF's sizes the fewest folds of a team.
-Each seed is an ordinary run. With cifar_command.py, --stage1_dir and --sweep, main_pruned.py draws the setting shares.
+Each seed is an ordinary run. cifar_command.py with --stage1_dir and several shares draws the setting shares.
 """
 
 from __future__ import annotations

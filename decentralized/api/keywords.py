@@ -23,7 +23,6 @@ KNOWN_FLAGS = {*PruningConfig.__dataclass_fields__, "adapter", "code", "owner"}
 QUOTED = r"""(?<!\w)(['"]).*?\1(?!\w)"""
 SHELL_COMMAND = r"(?:python |\.py ).*?(?:[.;,] |$)"
 OTHER_JOBS = {  # flags that ask main_pruned.py for a job, and how a program asks for it
-    "sweep": "dl.experiment(keep=[...])",
     "train_ratio": "run.prune(keep=...)",
     "pruning_algorithm": "the argument method",
     "audit": "run.audit()",

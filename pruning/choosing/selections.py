@@ -67,14 +67,13 @@ def check_selection(config: PruningConfig) -> None:
 
 def announce_selections(config: PruningConfig, job: Job) -> None:
     """Name each selection that the command will use, and say what the scores decide in it."""
-    ratios: set[Share] = set(config.sweep) if set(config.methods) != {"random"} else set()
+    ratios: set[Share] = set()
     if config.prunes_by not in (None, *UNSCORED):
         ratios |= set(config.choose_ratio or [config.train_ratio])
     shares: dict[str, list[str]] = {}
     for ratio in sorted(ratios - {1}, key=str, reverse=True):
         shares.setdefault(choose_selection(config, job, ratio, config.selection), []).append(format_share(ratio))
-    methods = filter(None, [config.prunes_by, *(config.methods if config.sweep else ())])
-    has_own_scores = any(is_of_user(INFLUENCE, method) for method in methods)
+    has_own_scores = is_of_user(INFLUENCE, config.prunes_by or "noprune")
     for selection, texts in shares.items():
         entry = get_selection_entry(selection)
         if is_own_selection(selection) or entry.has_harm_test:  # which says what it finds

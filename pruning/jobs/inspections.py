@@ -1,4 +1,4 @@
-"""Inspect stage 1 for main_pruned.py: audits, sweeps, edges and explanations."""
+"""Inspect stage 1 for main_pruned.py: audits, edges and explanations."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from decentralized.pruning.jobs import prune
 from decentralized.pruning.stage2.folders import check_stage2
 from decentralized.scoring import audit, edges, explain, reliability
 from decentralized.scoring.stage1 import FinishedRun, Stage1
-from decentralized.storage import pruning_sentences, score_sentences
+from decentralized.storage import score_sentences
 from decentralized.storage.folder_reader import RunFolder
 from decentralized.storage.run_result import Result
 from decentralized.storage.stopwatch import AUDITING, count_time
@@ -24,7 +24,7 @@ def check_command(config: PruningConfig) -> None:
 
 
 def inspect_stage1(stage1: Stage1) -> dict[str, Any]:
-    """Print what the flags ask about stage 1, and any doubts about it. Return the records of an audit and a sweep."""
+    """Print what the flags ask about stage 1, and any doubts about it. Return the record of an audit, by name."""
     config = stage1.config
     results = {}
     reliability.introduce_stage1(stage1)
@@ -41,9 +41,6 @@ def inspect_stage1(stage1: Stage1) -> dict[str, Any]:
         with count_time(AUDITING):
             print(score_sentences.describe_metasmoothness(reliability.measure_smoothness(stage1)))
     reliability.warn_of_unreliable_scores(stage1)
-    if config.sweep:
-        results["sweep"] = prune.sweep(stage1)
-        print(pruning_sentences.describe_sweep(results["sweep"], has_advice(stage1)))
     if config.edges:
         edge_scores, _ = edges.load_edges(stage1)
         owners = Result.of(stage1.summary).worker_names

@@ -52,7 +52,7 @@ def publish_run(stage1: FinishedRun, results: dict[str, Any], check: SampleRecor
     if config.plots:
         draw(stage1, results, method, locate_compared(stage1.folder, comparison) if comparison else None)
         if has_advice(stage1):
-            print_figures(stage1.folder, results)
+            print_audit_figure(stage1.folder, results)
         if check and comparison:
             print(describe_loss_curves(stage1.folder, has_plots=True))
     publish_results(stage1)
@@ -85,7 +85,7 @@ def describe_setback(stage1: FinishedRun, comparison: dict[str, Any]) -> str:
 def publish_results(stage1: FinishedRun) -> None:
     """Write the report, and print where the scores and the figures are."""
     config = stage1.config
-    if has_advice(stage1) and (config.prunes_by or config.sweep):
+    if has_advice(stage1) and config.prunes_by:
         print(f"scores: {find_latest(RunFolder(stage1.folder).score_table_path)}")
         print(describe_loss_curves(stage1.folder, config.plots))
     if config.plots:
@@ -111,8 +111,8 @@ def summarize(folder: Path, results: list[dict[str, Any]], plots: bool) -> None:
         from decentralized.visualization.plots.figures import plot_folder
 
         plot_folder(folder)
-        print_figures(folder, results[0])
-    if "comparison" in results[0] or "sweep" in results[0]:
+        print_audit_figure(folder, results[0])
+    if "comparison" in results[0]:
         print(describe_loss_curves(folder, plots))
     if plots:
         from decentralized.visualization.report import write_report
@@ -159,13 +159,10 @@ def _draw_extreme_samples(stage1: Stage1, method: str) -> Path:
     return path
 
 
-def print_figures(folder: Path, results: dict[str, Any]) -> None:
-    """Print where the figures of a sweep and of an audit are."""
-    figures = {"test result by kept share": "sweep", "scores against retraining": "audit"}
-    figures = {what: name for what, name in figures.items() if name in results}
-    for what, name in figures.items():
-        if (picture := folder / f"{name}.png").is_file():
-            print(f"{what}: {picture}")
+def print_audit_figure(folder: Path, results: dict[str, Any]) -> None:
+    """Print where the figure of an audit is."""
+    if "audit" in results and (picture := folder / "audit.png").is_file():
+        print(f"scores against retraining: {picture}")
 
 
 def describe_loss_curves(folder: Path, has_plots: bool) -> str:

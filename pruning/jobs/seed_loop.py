@@ -26,6 +26,6 @@ def run_seeds(user_flags: Mapping[str, Any], run: Callable[[Any], dict[str, Any]
     with stopwatch, lock_run_folder(folder), explain_interrupt(lambda: describe_progress(folder)):
         results = run_each(partial(score_seed, methods=methods) if methods else run, each_seed(config))
         if len(results) > 1:
-            if methods or (config.stage == 2 and (config.prunes_by or config.sweep)):
+            if methods or (config.stage == 2 and config.prunes_by):
                 join_scores(folder, config)
             summarize(folder, results, config.plots)

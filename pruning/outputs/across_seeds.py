@@ -1,4 +1,4 @@
-"""Summaries of the prunings, sweeps and audits of several seeds, in the folder above them.
+"""Summaries of the prunings and audits of several seeds, in the folder above them.
 
 Legend: S seeds.
 """
@@ -20,7 +20,6 @@ from decentralized.storage import pruning_sentences, sentences
 from decentralized.storage.folder_reader import RunFolder
 from decentralized.storage.run_files import write_json
 from decentralized.storage.run_result import BESIDE, Metric
-from decentralized.training.storage.sweep_files import write_sweep
 from decentralized.utils.significance import subtract_seeds
 from decentralized.utils.statistics import share_interval
 
@@ -134,7 +133,7 @@ def merge_refits(records: Sequence[dict[str, Any]]) -> dict[str, Any]:
 
 
 def merge_conditions(records: Sequence[dict[str, Any]]) -> dict[str, Any]:
-    """Return what the comparisons or sweeps of several seeds say of how samples were selected and trained on."""
+    """Return what the comparisons of several seeds say of how samples were selected and trained on."""
     of_all = "selection models is_distilled is_centred is_continued is_auto is_reweighted check_failure".split()
     of_all += ["control_flags", "triage"]
     merged = {name: one[name] for one in reversed(records) for name in of_all if name in one}
@@ -160,32 +159,6 @@ def list_runs(records: Sequence[dict[str, Any]], stage: str) -> list[str] | None
     """Return the folder of a stage of each seed, from the folder above the seeds; None where one has none."""
     runs = [one["runs"][stage] and f"seed-{one['seed']}/{one['runs'][stage][0]}" for one in records]
     return None if None in runs else runs
-
-
-def summarize_sweeps(folder: Path, records: Sequence[dict[str, Any]]) -> str:
-    """Write sweep.json over seeds, with means and deviations in the place of one seed's metrics, and return it as a
-    table."""
-    metric = Metric.of(records[0])
-    key, methods = f"test_{metric.name}", {}
-    for method in records[0]["methods"]:
-        values_SR = [one["methods"][method][key] for one in records]
-        spreads = [compute_spread(values_S) for values_S in zip(*values_SR, strict=True)]
-        methods[method] = {key: [one["mean"] for one in spreads], f"{key}_std": [one["std"] for one in spreads]}
-    unpruned = {
-        stage: compute_spread([one[stage][key] for one in records])
-        for stage in ("stage1", "equal_steps")
-        if all(stage in one for one in records)
-    }
-    record = {
-        "seeds": len(records),
-        "ratios": records[0]["ratios"],
-        "methods": methods,
-        **{stage: {key: spread["mean"], f"{key}_std": spread["std"]} for stage, spread in unpruned.items()},
-        **merge_conditions(records),
-        "metric": vars(metric),
-    }
-    write_sweep(folder, record)
-    return f"mean and standard deviation of {len(records)} seeds:\n{pruning_sentences.describe_sweep(record)}"
 
 
 def summarize_audits(folder: Path, records: Sequence[dict[str, Any]]) -> str:
@@ -225,7 +198,6 @@ def compute_spread(values_S: Sequence[float | None]) -> dict[str, Any]:
 
 SUMMARIES: dict[str, Callable[[Path, Sequence[dict[str, Any]]], str]] = {
     "audit": summarize_audits,
-    "sweep": summarize_sweeps,
     "comparison": summarize_comparisons,
     "mislabel": summarize_flipped_labels,
 }

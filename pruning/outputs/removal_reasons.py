@@ -90,12 +90,6 @@ def remember_changes(run: FinishedRun, comparison: dict[str, Any] | None) -> Non
         write_changes(locate_changes(run.folder / comparison["runs"]["stage2"][0]), changes)
 
 
-def remember_verdicts(stage1: Stage1) -> None:
-    """Store a classifier's verdicts for the stages of a sweep, which names no model and so writes no cleaned.csv."""
-    if stage1.job.dataset.task.one_class:
-        write_verdicts(stage1, replace(read_used_record(stage1), changes=inherit_changes(stage1)))
-
-
 def publish_pruned_data(stage1: Stage1) -> list[str]:
     """Write both files after a pruning of a classifier. It may have needed no label check."""
     if not stage1.job.dataset.task.one_class:

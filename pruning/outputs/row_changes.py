@@ -59,7 +59,7 @@ def inherit_changes(run: FinishedRun) -> Changes:
     for i, row in changes.items():
         if row.removal_reason not in ("", EARLIER, LEFT_OUT):
             changes[i] = row._replace(removal_reason=EARLIER, removed_by=f"{row.removed_by}: {row.removal_reason}")
-    for i in list_earlier_removals(run):  # a sweep or an older version has stored no reasons
+    for i in list_earlier_removals(run):  # an older version has stored no reasons
         changes[i] = changes.get(i, RowChange())._replace(removal_reason=EARLIER)
     return changes
 

@@ -27,14 +27,12 @@ def describe_plan(config: PruningConfig) -> str:
 
 
 def list_inspections(config: PruningConfig) -> list[str]:
-    """Return the trainings of an audit and of a sweep."""
+    """Return the trainings of an audit."""
     trainings = []
     if config.audit:
         trainings.append(f"{count_noun(config.audit_groups * config.audit_repeats, 'retraining')} for the audit")
     if config.audit or config.smoothness:
         trainings.append("retrainings for the metasmoothness")
-    if config.sweep:
-        trainings.append(f"{count_noun(len(config.methods) * len(config.sweep), 'pruning')} for the sweep")
     return trainings
 
 
@@ -51,7 +49,7 @@ def list_second_stages(config: PruningConfig) -> list[str]:
         if config.chooses or config.prune_steps > 1 or get_selection_entry(config.selection).count_trainings:
             trainings.append("those that choose the samples")
         trainings.append(describe_stage2(config, config.train_ratio))
-    if has_full_control(config) and (config.prunes_by != "noprune" or config.sweep):
+    if has_full_control(config) and config.prunes_by != "noprune":
         is_long = config.is_continued and (config.stage2_epochs or 0) >= config.epochs
         control = "that network on all samples" if config.has_other_network else EQUAL_STEPS
         trainings.append(f"{control} (--no-control trains no control)" if is_long else control)

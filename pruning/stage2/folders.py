@@ -197,7 +197,7 @@ def check_stage2(config: PruningConfig) -> None:
     """Raises :class:`UsageError` where stage 2 is stored already and no flag says what becomes of it. (Whether a
     control is the answer shows once the samples to keep are known, and the folder of a ``--selection`` once stage 1
     is open. So does that of a judge.)"""
-    is_decided = config.resume or config.overwrite or config.audit or config.sweep or config.chooses
+    is_decided = config.resume or config.overwrite or config.audit or config.chooses
     if config.prunes_by and not is_decided and config.selection is None and not config.check_with:
         folder, code = find_pruning_folder(config), digest_method(config.prunes_by)
         _, run_dir = locate_pruning(config, folder, config.prunes_by, config.train_ratio, code)
@@ -271,7 +271,7 @@ def is_same_pruning(then: dict[str, Any] | None, now: dict[str, Any]) -> bool:
 
 def is_only_control(run_dir: Path) -> bool:
     """Return whether a finished run was trained unasked, as a random control. A requested
-    random pruning has ``random`` as its method or among those of its sweep, or a comparison of its own."""
+    random pruning has ``random`` as its method or among those of a stored sweep, or a comparison of its own."""
     if not all((run_dir / f"{name}.json").exists() for name in ("config", "summary")):
         return False
     record = read_json(RunFolder(run_dir).config_path)
@@ -279,7 +279,7 @@ def is_only_control(run_dir: Path) -> bool:
         config, pruning = record["config"], record["pruning"]
         if pruning["algorithm"] != "random":
             return False
-        is_swept = pruning["ratio"] in config["sweep"] and "random" in config["methods"]
+        is_swept = pruning["ratio"] in config.get("sweep", ()) and "random" in config["methods"]
         is_compared = run_dir.with_name(f"{comparison_name(run_dir)}.json").exists()
         return config["pruning_algorithm"] != "random" and not is_swept and not is_compared
     except (KeyError, TypeError):  # no pruning, or one of before there were controls

@@ -11,7 +11,7 @@ from decentralized.utils.config.pruning_flags import AuditFlags, PruningConfig, 
 from decentralized.utils.registry import INFLUENCE, OF_OBJECT, RANDOM_SCORES, Share, is_of_user, is_own_selection
 from decentralized.utils.user_code import is_own
 
-OTHER_JOBS = ("choose_ratio", "sweep", "methods", "explain", "edges", "audit_repeats", "control")
+OTHER_JOBS = ("choose_ratio", "methods", "explain", "edges", "audit_repeats", "control")
 
 
 def list_control_flags(stage1: FinishedRun, share: Share) -> list[str]:

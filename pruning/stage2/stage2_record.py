@@ -118,10 +118,9 @@ def name_judge(config: PruningConfig, method: str, share: Share) -> str:
     return config.judge if has_check and method not in UNSCORED and share != 1 else ""
 
 
-def describe_selection(stage1: FinishedRun, method: str, *ratios: Share) -> dict[str, Any]:
+def describe_selection(stage1: FinishedRun, method: str, ratio: Share) -> dict[str, Any]:
     """Return what records say of the selection: nothing where no scores select, or ``top`` goes without saying.
-    One that trains to choose also states its cost in ``trainings``. The ``ratios`` of a sweep may have different
-    defaults, which are all named."""
+    One that trains to choose also states its cost in ``trainings``."""
     if method in ("random", *WITHOUT_SHARE) or not isinstance(stage1, Stage1):
         return {}
     entry = get_selection_entry(stage1.selection)
@@ -129,9 +128,7 @@ def describe_selection(stage1: FinishedRun, method: str, *ratios: Share) -> dict
         return {"selection": stage1.selection, "trainings": import_place(entry.count_trainings)(stage1)}
     if entry.is_ranking and stage1.selection == stage1.default_selection:
         return {}
-    pruning_ratios = [ratio for ratio in ratios if ratio != 1] or ratios or [stage1.config.train_ratio]
-    selections = {label_selection(stage1.choose_selection(ratio)) for ratio in pruning_ratios}
-    return {"selection": " or ".join(sorted(selections))}
+    return {"selection": label_selection(stage1.choose_selection(ratio))}
 
 
 def describe_check_failure(stage1: FinishedRun, method: str, ratio: Share) -> dict[str, str]:

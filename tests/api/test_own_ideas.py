@@ -86,9 +86,8 @@ def test_the_page_runs_from_top_to_bottom():
 def test_a_method_in_a_file_goes_wherever_a_built_in_one_does(tmp_path, capsys):
     own = ("--pruning_algorithm", f"{tmp_path}/ideas.py:loss", "--option", "last=2", "--flip_labels", "0.1")
     audit = ("--audit", "--audit_groups", "3", "--audit_queries", "2", "--methods", "random", "ideas.py:loss")
-    folder, name = prune(tmp_path, *own, *TOP, *audit, "--sweep", "0.5", "--plots"), "ideas.loss_last=2"
-    for file in ("audit.json", "sweep.json"):
-        assert list(load(folder / file)["methods"]) == ["random", name]
+    folder, name = prune(tmp_path, *own, *TOP, *audit, "--plots"), "ideas.loss_last=2"
+    assert list(load(folder / "audit.json")["methods"]) == ["random", name]
     for file in ("influence/{}.zarr", "stage2_{}_0.5_top", "comparison_{}_0.5_top.png", "scores_{}.png"):
         assert (folder / file.format(name)).exists()
     user_code._named.clear()

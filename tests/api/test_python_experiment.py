@@ -40,7 +40,7 @@ def test_an_experiment_with_own_arrays_network_graph_score_and_rule(tmp_path):
 
 @pytest.mark.parametrize(
     ("keywords", "cause"),
-    [({"sweep": [0.3]}, "keep="), ({"epoch": 3}, "epochs"), ({"audit": True}, "audit"), ({"keep": []}, "empty"),
+    [({"train_ratio": [0.3]}, "keep="), ({"epoch": 3}, "epochs"), ({"audit": True}, "audit"), ({"keep": []}, "empty"),
      ({"seeds": [1, 2]}, "their number"), ({"methods": hardness, "cluster": "local:2"}, "Python objects")],
 )  # fmt: skip
 def test_bad_keywords_are_refused(tmp_path, keywords, cause):
@@ -49,8 +49,8 @@ def test_bad_keywords_are_refused(tmp_path, keywords, cause):
 
 
 def test_keywords_without_effect_are_named(finished_run, copy_run, tmp_path):
-    with pytest.warns(UserWarning, match="sweep= has no effect here: use dl.experiment"):
-        dl.open(copy_run(finished_run)).prune("random", sweep=[0.3, 0.7], quiet=True)
+    with pytest.warns(UserWarning, match="audit= has no effect here: use run.audit"):
+        dl.open(copy_run(finished_run)).prune("random", audit=True, quiet=True)
     with pytest.warns(UserWarning, match="dice_hops.* has no effect"):
         dl.experiment("digits", "mlp", methods="random", dice_hops=2, epochs=2, results_dir=tmp_path, quiet=True)
 

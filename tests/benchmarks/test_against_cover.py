@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from decentralized.benchmarks.pruning import against_cover, sweep_picture
+from decentralized.benchmarks.pruning import against_cover
 from tests.command import load
 
 
@@ -17,9 +17,3 @@ def test_few_grown_digits_beat_the_cover_and_serve_another_network(tmp_path, cap
     for results in (measured["results"], measured["model_B"]):
         assert sum(results["grow, 0.05"]) > sum(results["cover, 0.05"]) > sum(results["random, 0.05"])
     assert "mlp_smooth, test accuracy with all samples" in capsys.readouterr().out
-
-    methods = sweep_picture.make_sweep_record(measured)["methods"]
-    assert list(methods) == ["random", "if (cover)", "if (grow)"]
-    assert methods["if (grow)"]["test_accuracy"] == pytest.approx([sum(measured["results"]["grow, 0.05"]) / 2])
-    assert sweep_picture.main(["--results", str(out), "--picture", str(tmp_path / "sweep.png")]) == 0
-    assert (tmp_path / "sweep.png").read_bytes().startswith(b"\x89PNG")

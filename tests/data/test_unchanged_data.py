@@ -13,7 +13,7 @@ from decentralized.data.corrections.sample_lists import read_entries
 from decentralized.data.readers.time_series.series_files import read_series
 from decentralized.federated.exchange import configuration
 from decentralized.utils.errors import UsageError
-from tests.command import load, prune, same_tensors, train
+from tests.command import load, same_tensors, train
 
 DAYS = np.arange(60)
 
@@ -86,10 +86,3 @@ def test_a_run_on_a_binary_list_equals_that_on_a_text(tmp_path):
 def test_a_flower_node_with_its_own_data_does_not_train_on_the_digits(tmp_path):
     with pytest.raises(UsageError, match="--dataset_name to the shared flags"):
         configuration("--model mlp", f"--dataset_path {tmp_path}")
-
-
-def test_no_sweep_loses_the_results_of_another(tmp_path):
-    for shares in ("0.5", "0.5 0.7", "0.3"):
-        folder = prune(tmp_path, "--methods", "random", "--sweep", *shares.split())
-    shares = {path.name: load(path)["ratios"] for path in folder.glob("sweep*.json")}
-    assert shares == {"sweep.json": [0.3], "sweep.1.json": [0.5, 0.7]}

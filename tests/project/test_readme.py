@@ -145,5 +145,5 @@ def test_commands_on_the_digits_run(typed, tmp_path: Path, place_ideas):
     if "--ledger" in words:
         pytest.importorskip("securesystemslib")
         words += ["--ledger", str(tmp_path / "ledger")]  # the last one counts
-    words += FEWER if "--audit" in words else FEWER[4:] if "--sweep" in words else ()
+    words += FEWER if "--audit" in words else ()
     assert (main_pruned if program == "main_pruned.py" else main).main(words) == 0

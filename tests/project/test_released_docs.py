@@ -24,7 +24,7 @@ from tests.project.parsers import find_parser
 
 STORED = "tests/released/9291de0a"
 PAGES = {"readme": "README.md", "api": "docs/manual/api.md", "own-ideas": "docs/manual/own-ideas.md"}
-REMOVED_FLAGS = {"--rules", "--tensorboard", "--no-tensorboard", "--no-model_A"}
+REMOVED_FLAGS = {"--rules", "--tensorboard", "--no-tensorboard", "--no-model_A", "--sweep"}
 NAMES = {  # each with the members that the docs show
     "train": "",
     "experiment": "",

@@ -65,11 +65,11 @@ def test_the_verdict_says_what_follows_if_no_harm_is_found(tmp_path, capsys, fla
 @pytest.mark.ci_every(2)
 @pytest.mark.slow
 @pytest.mark.parametrize("flags, beginning", [
-    ("--train_ratio 0.5 --seeds 2 --plots", "in 2 of 2 seeds, the test"), ("--sweep 0.5 --methods if", "\nthe test"),
+    ("--train_ratio 0.5 --seeds 2 --plots", "in 2 of 2 seeds, the test"),
     ("--train_ratio 0.5 auto", "in 4 prunings, the test"),
     ("--train_ratio 0.5 --prune_steps 2", "first step, the test"),
 ])  # fmt: skip
-def test_seeds_sweeps_and_experiments_say_it_too(tmp_path, capsys, flags, beginning):
+def test_seeds_and_experiments_say_it_too(tmp_path, capsys, flags, beginning):
     folder = prune(tmp_path, *LEARNED, "--pruning_algorithm", "if", "--val_fraction", "0.03", *flags.split())
     assert f"{beginning} of harm found nothing, so {UNUSED_SIGN}" in capsys.readouterr().out
     assert "--plots" not in flags or UNUSED_SIGN in (folder / "report.html").read_text()

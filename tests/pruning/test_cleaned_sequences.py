@@ -100,12 +100,11 @@ def test_the_file_follows_new_labels(tmp_path, capsys):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("flags", ["--sweep 0.6 --methods if", "--pruning_algorithm random --train_ratio 0.6"])
-def test_a_stage_without_verdicts_inherits_those_of_its_run(flags, tmp_path, capsys):
+def test_a_stage_without_verdicts_inherits_those_of_its_run(tmp_path, capsys):
     run = train_table(tmp_path)
-    assert main_pruned.main(["--stage1_dir", run, "--no-plots", *flags.split()]) == 0
-    if "random" in flags:
-        assert check_labels.main([run, "--no-plots"]) == 0
+    flags = "--pruning_algorithm random --train_ratio 0.6".split()
+    assert main_pruned.main(["--stage1_dir", run, "--no-plots", *flags]) == 0
+    assert check_labels.main([run, "--no-plots"]) == 0
     [stage] = run.glob("stage2_*")
     run_command(stage, "relabel", capsys)
     assert set(read_cleaned(stage).query("is_removed == 'True'").is_called_wrong) == {"True", "False"}

@@ -184,10 +184,9 @@ def test_an_unfinished_control_is_resumed_when_asked_to(copy, capsys):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("asked", [(*RANDOM, *HALF), ("--sweep", "0.5", "--methods", "random")])
-def test_what_was_asked_for_first_is_no_control(tmp_path, capsys, asked):
+def test_what_was_asked_for_first_is_no_control(tmp_path, capsys):
     """Though it serves as one afterwards."""
-    folder = prune(tmp_path, *asked)
+    folder = prune(tmp_path, *RANDOM, *HALF)
     before = stamps(folder / "stage2_random_0.5")
     prune(tmp_path, "--pruning_algorithm", "if", *HALF)
     line = refused(capsys, main_pruned.main(arguments(tmp_path, *RANDOM, *HALF)))

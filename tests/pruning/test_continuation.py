@@ -204,7 +204,6 @@ def test_it_beats_both_controls_and_a_long_retraining_names_the_flag(tmp_path, c
 @pytest.mark.parametrize(
     "flags",
     [
-        "--sweep 0.5 --methods random",
         "--pruning_algorithm if random --selection top",
         "--pruning_algorithm random --seeds 2 --protocol fedavg",
         "--wrong_labels drop --flip_labels 0.2",

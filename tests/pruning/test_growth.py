@@ -141,13 +141,11 @@ def test_the_same_samples_serve_another_network_and_a_shorter_stage_2(tmp_path, 
 
 
 @pytest.mark.slow
-def test_a_sweep_over_seeds_grows_each_share_and_leaves_random_pruning_uniform(tmp_path, capsys, short_trainings):
-    sweep = ("--sweep", "0.3", "0.2", "--methods", "if", "random", "--seeds", "2")
-    folder = prune(tmp_path, *sweep, "--selection", "grow", "--stage2_epochs", "1", "--no-control")
-    assert "up to 4 trainings" in capsys.readouterr().out.split("2 seeds")[-1]
-    assert load(folder / "sweep.json")["selection"] == "grow" and len(short_trainings) == 2 * 2 * 6
-    assert load(folder / "seed-0/sweep.json")["epochs"] == [2, 1]
-    names = {path.name for path in folder.glob("seed-1/stage2*")}
+def test_an_experiment_grows_each_share_and_leaves_random_pruning_uniform(tmp_path, short_trainings):
+    flags = ("--train_ratio", "0.3", "0.2", "--pruning_algorithm", "if", "random")
+    folder = prune(tmp_path, *flags, "--selection", "grow", "--stage2_epochs", "1", "--no-control")
+    assert len(short_trainings) == 2 * 6
+    names = {path.name for path in folder.glob("stage2*")}
     assert names == {GROWN, "stage2_if_0.2_grow", "stage2_random_0.3", "stage2_random_0.2"}
 
 

@@ -140,8 +140,7 @@ def test_the_cover_stays_for_few_samples_and_without_folds(tmp_path, capsys, mon
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("flags", ["--methods if --sweep 0.5 0.2", "--pruning_algorithm if --train_ratio 0.5 0.2"])
-def test_several_shares_name_the_rule_of_each(tmp_path, capsys, low_border, flags):
-    prune(tmp_path, *flags.split(), "--no-control")
+def test_several_shares_name_the_rule_of_each(tmp_path, capsys, low_border):
+    prune(tmp_path, "--pruning_algorithm", "if", "--train_ratio", "0.5", "0.2", "--no-control")
     shown = capsys.readouterr().out
     assert "triage at 20 % kept a cover" in shown and "triage at 50 % kept the most influential" in shown

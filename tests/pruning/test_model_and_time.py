@@ -53,7 +53,6 @@ def test_a_pruning_announces_its_trainings_and_ends_with_its_model_and_time(tmp_
 @pytest.mark.fast_cases(1)
 @pytest.mark.parametrize("flags, model", [
     ("--pruning_algorithm if --train_ratio 0.5 --no-control", "stage2_if_0.5"),
-    ("--sweep 0.5 --methods if random", "stage2_if_0.5"),
     ("--wrong_labels relabel", "refit_stage2_relabel"),
 ])  # fmt: skip
 def test_the_folder_of_a_run_stands_for_stage_1_and_names_the_later_model(tmp_path, capsys, flags, model):
@@ -141,7 +140,6 @@ def test_several_seeds_are_listed_and_each_has_its_model(tmp_path, capsys):
      "and its random control; all samples for as many steps (--no-control trains no control)"),
     ("--wrong_labels relabel --stage2_from stage1 --stage2_epochs 1", ": stage 2 for 1 more epoch on the corrected "
      "labels; all samples for as many steps"),
-    ("--sweep 0.5 0.2 --methods if", ": 2 prunings for the sweep"),
 ])  # fmt: skip
 def test_the_plan_follows_the_flags(tmp_path, flags, trainings):
     config = parse(PruningConfig, arguments(tmp_path, *flags.split()), "", varied=True)

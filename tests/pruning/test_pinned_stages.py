@@ -18,7 +18,7 @@ COMMANDS = {
     "pruning": "--pruning_algorithm if --train_ratio auto --stage2_from stage1",
     "shorter": "--pruning_algorithm if --train_ratio 0.7 --prune_scope global --stage2_epochs 9",
     "methods": "--pruning_algorithm if delete --train_ratio 0.7 auto --stage2_from stage1",
-    "sweep": "--sweep 0.6 1 --methods if --prune_scope global --stage2_from stage1",
+    "shares": "--train_ratio 0.6 1 --pruning_algorithm if --prune_scope global --stage2_from stage1 --no-control",
     "drop": "--wrong_labels drop --stage2_from stage1",
     "relabel": "--wrong_labels relabel --checked_labels val --stage2_epochs 9",
 }

@@ -81,7 +81,7 @@ def test_a_cover_is_stored_and_smaller_shares_are_parts_of_larger_ones(tmp_path,
     folder = prune(tmp_path, *HALF)
     with monkeypatch.context() as patch:
         patch.setattr("decentralized.pruning.rules.triage.place_samples", None)
-        prune(tmp_path, "--sweep", "0.55", "0.5", "0.2", "--methods", "if")
+        prune(tmp_path, "--train_ratio", "0.55", "0.5", "0.2", "--pruning_algorithm", "if", "--no-control")
     small, half, large = (read_kept(folder / f"stage2_if_{share}") for share in (0.2, 0.5, 0.55))
     assert small < half < large and "IF (triage)" in capsys.readouterr().out
     (stored,) = folder.glob("influence/cover-*")
@@ -212,9 +212,6 @@ def test_a_shorter_stage_2_is_compared_with_all_samples_for_as_many_steps(tmp_pa
     for one in (folder, above):
         assert "all samples for as many steps" in load(one / "comparison.json")["verdict"]
         assert "all samples for as many steps" in (one / "report.html").read_text()
-    prune(tmp_path, "--sweep", "0.5", "--methods", "if", "--stage2_epochs", "1", "--seeds", "2", "--plots")
-    mean = load(above / "comparison.json")["equal_steps_test_accuracy"]["mean"]
-    assert load(above / "sweep.json")["equal_steps"]["test_accuracy"] == mean
 
 
 @pytest.mark.slow

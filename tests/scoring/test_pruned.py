@@ -405,32 +405,6 @@ def test_bad_workers_are_at_the_bottom_of_the_node_view(tmp_path):
 
 
 @pytest.mark.slow
-def test_sweep(copy):
-    words = (
-        "--sweep",
-        "0.8",
-        "0.4",
-        "--methods",
-        "random",
-        "delete",
-        "--pruning_algorithm",
-        "random",
-        "--train_ratio",
-        "0.8",
-    )
-    folder = prune(copy, *words)
-    record = command.load(folder / "sweep.json")
-    assert record["ratios"] == [0.8, 0.4] and list(record["methods"]) == ["random", "delete"]
-    assert record["stage1"]["test_accuracy"] == summary(folder / "stage1")["test_accuracy"]
-    for method, entry in record["methods"].items():
-        stages = [folder / f"stage2_{method}_{ratio}" for ratio in ("0.8", "0.4")]
-        assert entry["test_accuracy"] == [summary(s)["test_accuracy"] for s in stages]
-    before = {s: stamps(s) for s in folder.glob("stage*")}
-    prune(copy, *words)  # a sweep takes what it finds
-    assert {s: stamps(s) for s in folder.glob("stage*")} == before
-
-
-@pytest.mark.slow
 @pytest.mark.pixels
 def test_plots(copy):
     folder = prune(copy, "--pruning_algorithm", "dice", "--plots")

@@ -117,7 +117,6 @@ def test_what_was_measured_counts_more_than_the_network(stage1):
         ({"train_ratio": 0.85}, None),
         ({"train_ratio": 0.2, "selection": "cover", "model": "cnn"}, None),
         ({"train_ratio": 0.2, "pruning_algorithm": "random"}, None),
-        ({"sweep": (0.9, 0.3), "methods": ("cascade",)}, "removing 70 %"),
     ],
 )
 def test_large_removals(stage1, settings, words, recwarn):

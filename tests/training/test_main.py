@@ -135,10 +135,10 @@ def test_partition_flags_work_together():
 
 
 def test_numbers_and_lists_are_parsed():
-    words = "--lr 1e-3 --scheduler multistep --milestones 3 4.5 --seed 7 --sweep 0.9 0.5 --methods if dice".split()
-    config = parse(PruningConfig, words, "")
+    words = "--lr 1e-3 --scheduler multistep --milestones 3 4.5 --seed 7 --choose_ratio 0.9 0.5 --methods if dice"
+    config = parse(PruningConfig, [*words.split(), "--audit", "--pruning_algorithm", "if"], "")
     assert (config.lr, config.milestones, config.seed) == (1e-3, (3.0, 4.5), 7)
-    assert (config.sweep, config.methods) == ((0.9, 0.5), ("if", "dice"))
+    assert (config.choose_ratio, config.methods) == ((0.9, 0.5), ("if", "dice"))
 
 
 REGISTRIES = [(name, entry) for kind in (registry.DATASETS, registry.TASKS, registry.NETWORKS, registry.PARTITIONS,

@@ -9,7 +9,7 @@ import decentralized as dl
 from decentralized.pruning.outputs.score_table import write_score_table
 from decentralized.scoring.reliability import read_audited_lds
 from decentralized.scoring.stage1 import open_stage1
-from decentralized.storage.pruning_sentences import explain_selections, name_swept_method
+from decentralized.storage.pruning_sentences import explain_selections
 from decentralized.utils.config.parser import make_config
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.visualization.reading.sample_scores import load_rows
@@ -23,7 +23,6 @@ RELEASED = ROOT / "tests" / "released"
 def test_a_pruning_by_the_selection_influence_is_named_and_explained(tmp_path):
     folder = shutil.copytree(RELEASED / "2cb8928" / "digits", tmp_path / "run")
     assert "IF (influence selection)" in write_report(folder).read_text(encoding="utf-8")
-    assert name_swept_method("if (influence)", {}) == "IF (influence selection)"
     assert explain_selections(["influence"])[0].startswith("influence selection: the absolute scores")
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
@@ -11,7 +12,7 @@ from decentralized.storage.folder_reader import RunFolder
 from decentralized.utils.args import Config
 from decentralized.utils.config.from_record import stage1_at
 from decentralized.utils.errors import UsageError
-from decentralized.utils.process.shell_words import quote_word
+from decentralized.utils.process.shell_words import join_words, quote_word
 
 
 def find_record(config_class: type[Config], given: Mapping[str, Any]) -> str | None:
@@ -77,7 +78,21 @@ def find_last_pruning(config_class: type[Config], given: Mapping[str, Any]) -> s
         return None
     stages = [stage for first in list_continued(config_class, given) for stage in first.parent.list_stages()]
     records = [stage.config_path for stage in stages if stage.has_run]
-    return str(max(records, key=lambda path: path.stat().st_mtime)) if records else None
+    if not records:
+        return None
+    last = max(records, key=lambda path: path.stat().st_mtime)
+    if hasattr(config_class, "stage"):
+        refuse_sweep(last)
+    return str(last)
+
+
+def refuse_sweep(path: Path) -> None:
+    """Raise :class:`UsageError` for the record of a stored sweep, which would otherwise go on as a default pruning."""
+    with contextlib.suppress(KeyError, TypeError):  # no sweep
+        settings = read_json(path)["config"]
+        if settings["sweep"]:
+            flags = ["--pruning_algorithm", *settings["methods"], "--train_ratio", *map(str, settings["sweep"])]
+            raise UsageError(f"this run was begun with --sweep, which is gone: add {join_words(flags)}.")
 
 
 def list_continued_cells(config_class: type[Config], given: Mapping[str, Any]) -> list[RunFolder]:

@@ -354,7 +354,7 @@ def make_config(config_class: type[C], given: Mapping[str, Any], varied: bool = 
             recorded |= {"engine": "auto", "threads": None}  # they were chosen for a GPU
         if "train_ratio" in given:
             recorded.pop("choose_ratio", None)  # which would choose it
-        if given.keys() & {"pruning_algorithm", "audit", "smoothness", "sweep", "edges", "explain"}:
+        if given.keys() & {"pruning_algorithm", "audit", "smoothness", "edges", "explain"}:
             recorded.pop("wrong_labels", None)  # which uses no scores
         if "config" not in given and not config_class.application:  # only --resume repeats its last pruning
             recorded = {name: value for name, value in recorded.items() if name in Config.__dataclass_fields__}

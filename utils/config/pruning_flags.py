@@ -60,12 +60,12 @@ def _prunes(c: Any) -> bool:
 
 
 def _retrains(c: Any) -> bool:
-    return c.prunes_by is not None or bool(c.sweep) or bool(getattr(c, "wrong_labels", None))
+    return c.prunes_by is not None or bool(getattr(c, "wrong_labels", None))
 
 
 def _methods(c: Any) -> set[str | None]:
     """The methods whose scores are asked for."""
-    return {c.prunes_by, *(c.methods if c.audit or c.sweep else ())}
+    return {c.prunes_by, *(c.methods if c.audit else ())}
 
 
 def _uses(c: Any, method: str) -> bool:
@@ -78,34 +78,22 @@ def _asks_for_published(c: Any, method: str) -> bool:
     return _uses(c, method) and (is_published or c.explains_by == method)
 
 
-def _scores_that_prune(c: Any) -> set[str | None]:
-    return {c.prunes_by, *(c.methods if c.sweep else ())} - {"random", "noprune", None}
+def _prunes_by_scores(c: Any) -> bool:
+    return _prunes(c) and c.prunes_by != "random"
 
 
 SCORES = When(lambda c: getattr(c, "stage", 2) == 2, "--stage 1 only trains the run")
-PRUNES = When(
-    _prunes, "no single method prunes here (add --pruning_algorithm METHOD; --sweep has its own shares)"
-)
+PRUNES = When(_prunes, "nothing is pruned here (add --pruning_algorithm METHOD)")
 FIXED = When(lambda c: not getattr(c, "chooses", False), "--choose_ratio determines it")
-CHOOSES = When(
-    lambda c: _prunes(c) and c.prunes_by != "random",
-    "no single method prunes by scores here (add --pruning_algorithm METHOD)",
-)
-PRUNES_BY_SCORES = When(
-    lambda c: bool(_scores_that_prune(c)), "nothing is pruned by scores here (add --pruning_algorithm METHOD or "
-    "--sweep)"
-)
-SCOPED = When(lambda c: _prunes(c) or bool(c.sweep), "nothing is pruned here (add --pruning_algorithm METHOD)")
+PRUNES_BY_SCORES = When(_prunes_by_scores, "nothing is pruned by scores here (add --pruning_algorithm METHOD)")
 CONTROLLED = When(
     lambda c: getattr(c, "wrong_labels", None) == "drop"
     or ((c.stage2_epochs is not None or getattr(c, "is_continued", False)) and _retrains(c))
-    or (_prunes(c) and c.prunes_by != "random" and (c.train_ratio != 1 or c.chooses)),
+    or (_prunes_by_scores(c) and (c.train_ratio != 1 or c.chooses)),
     "random pruning is only trained for comparison with another --pruning_algorithm and a --train_ratio below 1",
 )
-RETRAINS = When(_retrains, "there is no stage 2 here (add --pruning_algorithm METHOD or --sweep)")
-COMPARES = When(
-    lambda c: c.audit or bool(c.sweep or c.explains_by), "it needs --audit or --sweep, or --explain and a single name"
-)
+RETRAINS = When(_retrains, "there is no stage 2 here (add --pruning_algorithm METHOD)")
+COMPARES = When(lambda c: c.audit or bool(c.explains_by), "it needs --audit, or --explain and a single name")
 KFAC = When(
     lambda c: _uses(c, "kfac") or bool(c.explain and not c.explains_by),
     "it needs the method kfac (--pruning_algorithm kfac)",
@@ -126,7 +114,7 @@ OBJECTIVE = When(
 )
 CHECKS_LABELS = When(
     lambda c: bool(c.wrong_labels or c.train_ratio == AUTO)
-    or (bool(_scores_that_prune(c)) and (not c.selection or get_selection_entry(c.selection).has_label_check)),
+    or (_prunes_by_scores(c) and (not c.selection or get_selection_entry(c.selection).has_label_check)),
     "no labels are checked here (add --wrong_labels relabel)",
 )
 CHECK_WITH = (
@@ -162,7 +150,7 @@ class SelectionFlags:
         "layers. 'el2n' and "
         "'forgetting' measure how hard a sample is. 'random_scores' gives random numbers to the selection. 'random' "
         "keeps random samples, and 'noprune' retrains on all samples (default: if, or cascade for ridge; nothing is "
-        "pruned if you only ask for --wrong_labels, --audit, --smoothness, --sweep, --edges or --explain)",
+        "pruned if you only ask for --wrong_labels, --audit, --smoothness, --edges or --explain)",
         choices=PRUNINGS,
     )
     train_ratio: Share = flag(
@@ -171,7 +159,8 @@ class SelectionFlags:
     )
     choose_ratio: tuple[float, ...] = flag(
         (), help="instead of --train_ratio, choose the share to keep from this list by cross-validation, as in 0.95 "
-        "0.9 0.85 0.75 0.6. All samples are kept unless a share is significantly better", check=FRACTION, when=CHOOSES,
+        "0.9 0.85 0.75 0.6. All samples are kept unless a share is significantly better", check=FRACTION,
+        when=PRUNES_BY_SCORES,
     )
     prune_steps: int = flag(
         1, help="remove the samples in N steps, and compute new scores for each step", check=POSITIVE,
@@ -190,7 +179,7 @@ class SelectionFlags:
         "worker", help="where samples are removed. 'worker' removes the same share from each worker. 'global' removes "
         "harmful samples and wrong labels (under --selection top, the lowest scores), whichever worker has them. "
         "--train_ratio auto is always global",
-        choices=("worker", "global"), when=SCOPED,
+        choices=("worker", "global"), when=PRUNES,
     )
     model_B: str | None = flag(
         None, help="network of stage 2, the training on the kept samples (default: the network of stage 1)",
@@ -200,14 +189,9 @@ class SelectionFlags:
         None, help="number of epochs of stage 2. Each has as many steps as an epoch of stage 1 (default: as many "
         "epochs as in stage 1, or usually fewer with --stage2_from stage1)", check=POSITIVE, when=RETRAINS,
     )
-    sweep: tuple[float, ...] = flag(
-        (), help="prune to each of these shares, as in 0.9 0.6 0.2, with each of the --methods, and plot the test "
-        "metric", check=SHARE,
-    )
     methods: tuple[str, ...] = flag(
-        COMPARED, help="scoring methods that --audit and --sweep compare. Without these, a single name is the method "
-        "of --explain, whose default is cascade where that is reliable, and otherwise kfac", choices=INFLUENCE,
-        when=COMPARES,
+        COMPARED, help="scoring methods that --audit compares. Without it, a single name is the method of --explain, "
+        "whose default is cascade where that is reliable, and otherwise kfac", choices=INFLUENCE, when=COMPARES,
     )
 
 
@@ -337,7 +321,7 @@ class DistillationFlags:
 
     distill: bool = flag(
         False, help="stage 2 also learns the probabilities of stage 1's averaged model, so the removed samples still "
-        "act on it. For single-label classification", when=SCOPED,
+        "act on it. For single-label classification", when=PRUNES,
     )
 
 
@@ -436,14 +420,14 @@ class PruningConfig(
 
     @property
     def prunes_by(self) -> str | None:
-        """The method that prunes for stage 2; None where only an audit, a sweep or the like was asked for."""
-        others = self.audit or self.smoothness or self.sweep or self.edges or self.explain or self.wrong_labels
+        """The method that prunes for stage 2; None where only an audit or the like was asked for."""
+        others = self.audit or self.smoothness or self.edges or self.explain or self.wrong_labels
         return self.pruning_algorithm or (None if others else choose_pruning_method(self.protocol))
 
     @property
     def explains_by(self) -> str | None:
         """Return the method that ``--methods`` names for ``--explain``; None where the run decides."""
-        is_named = self.explain and len(self.methods) == 1 and not (self.audit or self.sweep)
+        is_named = self.explain and len(self.methods) == 1 and not self.audit
         return self.methods[0] if is_named else None
 
     def implies_published_formula(self, method: str) -> bool:
@@ -479,7 +463,7 @@ class PruningConfig(
     @property
     def only_explains(self) -> bool:
         """Return whether explaining predictions is the only job, so that no validation samples are needed."""
-        others = self.prunes_by or self.audit or self.smoothness or self.sweep or self.edges
+        others = self.prunes_by or self.audit or self.smoothness or self.edges
         return bool(self.explain) and not others
 
     @property
@@ -523,10 +507,10 @@ class PruningConfig(
                 "--stage 1, which trains a run, contradicts --stage1_dir, which uses a finished one: remove one of "
                 "them."
             )
-        scores = self.prunes_by or self.audit or self.smoothness or self.sweep or self.edges or self.explain
+        scores = self.prunes_by or self.audit or self.smoothness or self.edges or self.explain
         if self.wrong_labels and scores:
             raise UsageError(
-                "--wrong_labels uses no scores: ask for --pruning_algorithm, --audit, --smoothness, --sweep, --edges "
+                "--wrong_labels uses no scores: ask for --pruning_algorithm, --audit, --smoothness, --edges "
                 "or --explain in a command of its own."
             )
         if self.stage1_dir == "":

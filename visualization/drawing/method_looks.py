@@ -39,7 +39,7 @@ def style_method(method: str | None) -> Look:
 
 
 def style_methods(methods: Sequence[str]) -> list[Look]:
-    """Return a look for each line of a sweep. A colour that comes again gets other dashes and another mark."""
+    """Return a look for each line of a figure. A colour that comes again gets other dashes and another mark."""
     looks = [{"linestyle": "-"} | style_method(method) for method in methods]
     for look, repeat in zip(looks, _count_repeats([look["color"] for look in looks]), strict=True):
         if repeat:

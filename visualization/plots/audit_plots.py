@@ -11,14 +11,8 @@ from matplotlib.figure import Figure
 from matplotlib.lines import Line2D
 from matplotlib.ticker import MaxNLocator
 
-from decentralized.storage.pruning_sentences import (
-    describe_stage2_training,
-    name_swept_method,
-    name_unpruned,
-    spell_method,
-)
+from decentralized.storage.pruning_sentences import describe_stage2_training, name_unpruned, spell_method
 from decentralized.storage.schema import Audit, Sweep
-from decentralized.utils.registry import list_recorded_selections
 from decentralized.visualization.drawing.fonts import plain
 from decentralized.visualization.drawing.measures import LOSS, Measure
 from decentralized.visualization.drawing.method_looks import style_method, style_methods
@@ -96,10 +90,9 @@ def _padded(values: np.ndarray) -> tuple[float, float]:
 def draw_sweep(sweep: Sweep, width: float = 6.8, names: Names = None) -> Figure:
     """Draw the test result of stage 2 over the share of samples kept, with a line for each method."""
     curves = []
-    looks = style_methods([_drop_selection(name) for name in sweep["methods"]])
+    looks = style_methods(list(sweep["methods"]))
     for (name, method), look in zip(sweep["methods"].items(), looks, strict=True):
-        is_plain = name == _drop_selection(name)
-        label = spell_method(name, sweep.get("is_centred")) if is_plain else name_swept_method(name, sweep)
+        label = spell_method(name, sweep.get("is_centred"))
         curves.append(ShareCurve(label, sweep["ratios"], method["mean_R"], method["deviation_R"], look))
     unpruned = dict(zip(name_unpruned(sweep).values(), (sweep["stage1"], sweep.get("equal_steps")), strict=True))
     levels = [Level(name, result["mean"], result["deviation"]) for name, result in unpruned.items() if result]
@@ -108,10 +101,3 @@ def draw_sweep(sweep: Sweep, width: float = 6.8, names: Names = None) -> Figure:
         notes.append(f"selection: {selection.replace(' or ', ' at the small shares, otherwise ')}")
     panel = SharePanel("", Measure.wrap(sweep["metric"]), levels, curves)
     return draw_share_panels([panel], width, sweep["seeds"] or 1, notes, names)
-
-
-def _drop_selection(name: str) -> str:
-    """Return the method of a line in a sweep. One that compares selections calls its lines like "if (cover)"."""
-    for selection in list_recorded_selections():
-        name = name.removesuffix(f" ({selection})")
-    return name

@@ -1,4 +1,4 @@
-"""Draw the test result against the kept share, for an experiment and for ``--sweep``.
+"""Draw the test result against the kept share, for an experiment and for a stored sweep.
 
 Legend: R shares.
 """

@@ -33,7 +33,7 @@ TELLING = ("dataset_path", *PRUNED)  # of what changes no results by itself thes
 MACHINE = ("machine", "split")  # these groups how fast
 # 'pruning' and 'kept' say what a stage 2 was, and a row is all seeds.
 OWN_FILES = ("keep_samples", "new_labels")  # of a stage 2; in other runs, they are the user's choice
-ASIDE = {"seed", "seeds", "soft_labels", "start_weights"} | {
+ASIDE = {"seed", "seeds", "soft_labels", "start_weights", "sweep"} | {
     flag.name for flag in dataclasses.fields(PruningConfig)
     if not flag.metadata["changes_results"] and flag.name not in TELLING and flag.metadata["group"] not in MACHINE
 }  # fmt: skip

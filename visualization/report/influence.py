@@ -14,7 +14,7 @@ from decentralized.storage.pruning_sentences import (
     has_too_few_seeds,
     list_sweep_notes,
     name_change,
-    name_swept_method,
+    name_pruning,
     spell_method,
 )
 from decentralized.storage.run_files import read_json
@@ -200,9 +200,10 @@ def pruned(run: Records, metric: Measure, drawn: Sequence[Picture]) -> list[Any]
             drawn = [picture for picture in drawn if picture.path.stem != "comparison"]
     if run.run_folder.sweep_path.is_file():
         sweep = run.run_folder.read_sweep()
+        choice = {key: sweep.get(key) for key in ("selection", "is_centred")}
         head = ["method", *(f"{ratio:.0%} kept" for ratio in sweep["ratios"])]
         rows = [
-            [name_swept_method(name, sweep), *(Cell(metric.text(v), float(v)) for v in method["mean_R"])]
+            [name_pruning({"algorithm": name, **choice}), *(Cell(metric.text(v), float(v)) for v in method["mean_R"])]
             for name, method in sweep["methods"].items()
         ]
         parts += [Table(f"Test {metric.words} by share of samples kept", head, rows)]

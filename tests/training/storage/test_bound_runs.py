@@ -113,8 +113,8 @@ def test_seeds_that_replace_all_there_are_need_not_agree_with_them(tmp_path):
 @pytest.mark.slow
 def test_overwriting_seeds_removes_what_was_summed_up(tmp_path):
     words = ("--seeds", "2", "--epochs", "1", "--methods", "random")
-    run = prune(tmp_path, *words, "--audit", "--audit_groups", "3", "--sweep", "0.5")
-    assert {"audit.json", "sweep.json"} <= {p.name for p in run.iterdir()}
+    run = prune(tmp_path, *words, "--audit", "--audit_groups", "3", "--pruning_algorithm", "random")
+    assert {"audit.json", "comparison.json"} <= {p.name for p in run.iterdir()}
     train(tmp_path, "--seeds", "2", "--epochs", "1", "--overwrite")
     assert {p.name for p in run.iterdir()} == {"seed-0", "seed-1", "summary.json", "times.json"}
 
@@ -150,7 +150,7 @@ def test_damaged_summaries_are_refused(copy, stage, damage, capsys):
     path = copy / stage / "summary.json"
     path.write_text(json.dumps(load(path) | damage if damage else damage))
     words = arguments(copy.parent, "--resume")
-    tries = [(main_pruned, PRUNE), (main_pruned, ("--sweep", "0.95", "--methods", "random"))]
+    tries = [(main_pruned, PRUNE)]
     tries += [(main, ()), (main_pruned, ("--stage", "1"))] if stage == "stage1" else []
     for program, flags in tries:
         assert "summary.json is damaged" in refused(capsys, program.main([*words, *flags]))
@@ -247,7 +247,7 @@ def test_the_accuracy_of_a_finished_run_is_told_again(copy, capsys):
     assert f"test accuracy {100 * summary(copy / 'stage1')['test_accuracy']:.1f} %" in capsys.readouterr().out
 
 
-@pytest.mark.parametrize("flags", [("--train_ratio", "0.001"), ("--sweep", "0.9", "0.001")])
+@pytest.mark.parametrize("flags", [("--train_ratio", "0.001"), ("--choose_ratio", "0.9", "0.001")])
 def test_a_pruning_that_would_empty_a_worker_is_refused_before_anything_is_scored(copy, flags, capsys, monkeypatch):
     monkeypatch.setattr("decentralized.scoring.score_cache.score_samples", lambda *_: pytest.fail("scored"))
     words = arguments(copy.parent, "--pruning_algorithm", "cascade", *flags)

@@ -279,20 +279,12 @@ def test_overwriting_stage_1_removes_what_stood_on_it(tmp_path):
 def test_an_audit_alone_prunes_nothing(tmp_path, capsys):
     run = prune(tmp_path, "--audit", "--audit_groups", "3", "--methods", "random")
     assert not list(run.glob("stage2_*")) and not (run / "comparison.json").exists()
-    prune(tmp_path, "--sweep", "0.9", "0.5", "--methods", "random")
-    assert sorted(p.name for p in run.glob("stage2_*")) == ["stage2_random_0.5", "stage2_random_0.9"]
 
 
 @pytest.mark.slow
-def test_sweeps_and_audits_of_several_seeds_are_summed_up(tmp_path, capsys):
-    words = ("--seeds", "2", "--epochs", "1", "--methods", "random", "if", "--plots")
-    run = prune(tmp_path, *words, "--sweep", "0.9", "0.5", "--audit", "--audit_groups", "3")
-    each = [command.load(run / f"seed-{s}" / "sweep.json")["methods"]["random"]["test_accuracy"] for s in (0, 1)]
-    record = command.load(run / "sweep.json")
-    assert record["seeds"] == 2 and record["ratios"] == [0.9, 0.5]
-    assert record["methods"]["random"]["test_accuracy"] == pytest.approx(np.mean(each, 0).tolist())
-    assert record["methods"]["random"]["test_accuracy_std"] == pytest.approx(np.std(each, 0, ddof=1).tolist())
-    assert (run / "sweep.png").is_file()
+def test_audits_of_several_seeds_are_summed_up(tmp_path, capsys):
+    words = ("--seeds", "2", "--epochs", "1", "--methods", "random", "if")
+    run = prune(tmp_path, *words, "--audit", "--audit_groups", "3")
     lds = [command.load(run / f"seed-{s}" / "audit.json")["methods"]["if"]["lds"] for s in (0, 1)]
     assert command.load(run / "audit.json")["methods"]["if"]["lds"]["values"] == lds
 

@@ -85,7 +85,6 @@ BAD_PRUNING: dict[str, tuple[str, ...]] = {
     "check_with": ("mlp", "dinov2", "torchvision:resnet18"),
     "train_ratio": SHARE,
     "choose_ratio": ("0", "1", "-0.5", "x", "nan", "0.9 2", ""),
-    "sweep": ("0", "1.1", "-0.5", "x", "nan", "0.9 2", ""),
     "methods": ("noprune", "no-such-thing", "if dicee"),
     "model_B_settings": ("lr", "", "nobody=1", "lr=fast"),
     "stage2_option": ("beta", "", "nobody=1"),

@@ -183,23 +183,23 @@ EXAMPLES: dict[str, list[tuple[str, str]]] = {
     "control": [
         ("--no-control --pruning_algorithm random", "--no-control --pruning_algorithm if"),
         ("--no-control --train_ratio 1", "--no-control --train_ratio 0.9"),
-        ("--no-control --sweep 0.9", "--no-control --sweep 0.9 --pruning_algorithm if"),
+        ("--no-control --audit", "--no-control --audit --pruning_algorithm if"),
     ],
     "score_formula": [("--score_formula published", "--score_formula published --pruning_algorithm dice")],
     "check_with": [("--check_with hf:a --audit", "--check_with hf:a --wrong_labels drop")],
-    "distill": [("--distill --audit", "--distill --sweep 0.9")],
-    "prune_scope": [("--prune_scope global --audit", "--prune_scope global --sweep 0.9")],
+    "distill": [("--distill --audit", "--distill")],
+    "prune_scope": [("--prune_scope global --audit", "--prune_scope global")],
     "model_B_settings": [("--model_B_settings lr=0.1", "--model_B_settings lr=0.1 --model_B mlp")],
     "model_B": [("--model_B mlp --audit", "--model_B mlp --pruning_algorithm noprune")],
-    "stage2_epochs": [("--stage2_epochs 3 --audit", "--stage2_epochs 3 --sweep 0.9")],
-    "methods": [("--methods if", "--methods if --sweep 0.5")],
+    "stage2_epochs": [("--stage2_epochs 3 --audit", "--stage2_epochs 3")],
+    "methods": [("--methods if", "--methods if --audit")],
     "dice_hops": [
         ("--dice_hops 2", "--dice_hops 2 --audit"),
         ("--dice_hops 2 --audit --methods if", "--dice_hops 2 --audit --methods if dice"),
     ],
-    "dice_rounds": [("--dice_rounds 2 --pruning_algorithm if", "--dice_rounds 2 --sweep 0.5")],
+    "dice_rounds": [("--dice_rounds 2 --pruning_algorithm if", "--dice_rounds 2 --audit")],
     "if_backend": [("--if_backend pydvl --pruning_algorithm dice", "--if_backend pydvl --audit")],
-    "delete_checkpoints": [("--delete_checkpoints 2 --pruning_algorithm if", "--delete_checkpoints 2 --sweep 0.5")],
+    "delete_checkpoints": [("--delete_checkpoints 2 --pruning_algorithm if", "--delete_checkpoints 2 --audit")],
     "kfac_checkpoints": [("--kfac_checkpoints 2 --explain 0 --methods if", "--kfac_checkpoints 2 --explain 0")],
     "target": [
         ("--target consensus --pruning_algorithm random", "--target consensus --pruning_algorithm if"),
@@ -210,7 +210,7 @@ EXAMPLES: dict[str, list[tuple[str, str]]] = {
     ],
     "prune_steps": [
         ("--prune_steps 2 --audit", "--prune_steps 2"),
-        ("--prune_steps 2 --pruning_algorithm random", "--prune_steps 2 --pruning_algorithm random --sweep 0.5"),
+        ("--prune_steps 2 --pruning_algorithm random", "--prune_steps 2 --pruning_algorithm if"),
     ],
     "choose_ratio": [
         ("--choose_ratio 0.9 --audit", "--choose_ratio 0.9"),
@@ -218,19 +218,19 @@ EXAMPLES: dict[str, list[tuple[str, str]]] = {
     ],
     "val_folds": [
         ("--val_folds 2 --audit", "--val_folds 2"),
-        ("--val_folds 2 --pruning_algorithm random", "--val_folds 2 --pruning_algorithm random --sweep 0.5"),
+        ("--val_folds 2 --pruning_algorithm random", "--val_folds 2 --pruning_algorithm if"),
     ],
     "smoothness": [("--smoothness --stage 1", "--smoothness"), ("--smoothness --audit", "--smoothness --edges")],
     "audit_groups": [("--audit_groups 5 --audit --stage 1", "--audit_groups 5 --audit"), ("--audit_groups 5", "")],
     "audit_fraction": [
-        ("--audit_fraction 0.1 --sweep 0.5", "--audit_fraction 0.1 --sweep 0.5 --audit"),
+        ("--audit_fraction 0.1 --edges", "--audit_fraction 0.1 --edges --audit"),
         ("--audit_fraction 0.1", "--audit_fraction 0.1 --smoothness"),
     ],
-    "cluster": [("--cluster local:2 --sweep 0.5", "--cluster local:2 --sweep 0.5 --audit")],
+    "cluster": [("--cluster local:2 --edges", "--cluster local:2 --edges --audit")],
     "cluster_options": [
         ("--cluster slurm:2 --cluster_options a.yaml", "--cluster slurm:2 --cluster_options a.yaml --smoothness"),
     ],
-    "overwrite": [("--overwrite --audit", "--overwrite --audit --sweep 0.9")],
+    "overwrite": [("--overwrite --audit", "--overwrite --audit --pruning_algorithm if")],
 }
 
 

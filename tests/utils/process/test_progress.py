@@ -97,14 +97,12 @@ def test_a_line_of_a_log_says_what_a_bar_says(capsys, monkeypatch):
 
 
 @pytest.mark.slow
-def test_the_runs_of_a_sweep_and_the_seeds_are_counted(tmp_path, capsys, terminal):
+def test_the_seeds_are_counted(tmp_path, capsys, terminal):
     words = [w for w in arguments(tmp_path, "--epochs", "1", "--seeds", "2") if w != "--quiet"]
-    assert main_pruned.main([*words, "--sweep", "0.9", "0.5", "--methods", "random", "delete"]) == 0
+    assert main_pruned.main([*words, "--pruning_algorithm", "random"]) == 0
     shown = capsys.readouterr().err
-    for seed, (i, (method, share)) in itertools.product(
-        (0, 1), enumerate(itertools.product(("random", "delete"), ("0.9", "0.5")))
-    ):
-        assert f"seed {seed} ({seed + 1} of 2): run {i + 1} of 4, {method}, {share} kept: gossip 4 workers" in shown
+    for seed in (0, 1):
+        assert f"seed {seed} ({seed + 1} of 2): stage 2: gossip 4 workers" in shown
 
 
 # ---- evaluations ------------------------------------------------------------------------------------------------

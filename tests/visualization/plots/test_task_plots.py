@@ -8,7 +8,6 @@ from matplotlib.image import imread
 
 from decentralized import main_pruned
 from decentralized.communication.topology import build_topology
-from decentralized.pruning.outputs.across_seeds import summarize_sweeps
 from decentralized.storage.folder_reader import RunFolder
 from decentralized.storage.run_files import (
     MetricsLog,
@@ -303,11 +302,6 @@ def test_many_features_are_an_image():
 
 def test_series_of_which_nothing_is_known_are_drawn():
     assert_legible(draw_contact_sheet(np.full((4, 5, 1), np.nan), np.zeros(4, int), np.ones(4), np.arange(4), ["a"]))
-
-
-def test_a_sweep_over_seeds_spells_its_metric(tmp_path):
-    one = {"methods": {"if": {"test_rmse": [2.0]}}, "ratios": [0.5], "stage1": {"test_rmse": 1.0}, "metric": RMSE}
-    assert "test RMSE  50 % kept" in " ".join(summarize_sweeps(tmp_path, [one, one]).splitlines()[1].split("  "))
 
 
 # ---- whole runs ------------------------------------------------------------------------------------------
