@@ -26,13 +26,13 @@ import dataclasses
 from pathlib import Path
 from typing import Any
 
+from decentralized.experiments.several_values import has_several_values
 from decentralized.flag_check import has_pruning_flag
 from decentralized.storage import sentences
 from decentralized.storage.folder_reader import RunFolder
 from decentralized.storage.owner_results import OwnerGains
 from decentralized.storage.run_result import Result
 from decentralized.storage.stopwatch import time_command
-from decentralized.training.grid import has_several_values
 from decentralized.training.runner import check_same_command, train_seeds
 from decentralized.training.setup.execution import find_device
 from decentralized.training.storage.resolve import resolve_config
@@ -51,10 +51,10 @@ def main(argv: list[str]) -> int:
     if has_pruning_flag(argv):
         return load_command("prune")(argv)
     if has_several_values(argv, Config):
-        from decentralized.training.grid_plan import train_experiment
+        from decentralized.experiments.training_grid import run_grid
 
         with time_command(None, is_quiet="--quiet" in argv):
-            return train_experiment(argv)
+            return run_grid(argv, "python main.py")
     user_flags = read_flags(Config, argv, __doc__)
     config = make_config(Config, user_flags)
 

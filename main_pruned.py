@@ -23,6 +23,7 @@ else:
 
 from typing import Any
 
+from decentralized.experiments.several_values import has_several_values
 from decentralized.pruning.choosing.kept_samples import select_kept_samples
 from decentralized.pruning.choosing.ratio_choice import choose_ratio
 from decentralized.pruning.jobs.correcting import clean_labels
@@ -38,7 +39,6 @@ from decentralized.scoring.reliability import introduce_pruning
 from decentralized.scoring.score_cache import load_pruning_scores
 from decentralized.scoring.stage1 import open_stage1, run_stage1
 from decentralized.storage.stopwatch import time_command
-from decentralized.training.grid import has_several_values
 from decentralized.utils.config.parser import make_parser, read_flags
 from decentralized.utils.config.pruning_flags import PruningConfig
 

@@ -11,7 +11,7 @@ import ast
 import importlib.util
 from pathlib import Path
 
-from decentralized.training.grid import has_several_values
+from decentralized.experiments.several_values import has_several_values
 from decentralized.utils.args import Config
 from decentralized.utils.config.fields import check_value
 from decentralized.utils.config.parser import Help, Parser, read_flags

@@ -20,7 +20,9 @@ from decentralized.api.own_student import check_student_inputs, record_student
 from decentralized.api.user_graph import match_owners, register_graph
 from decentralized.attribution.own_scores import accept_rows
 from decentralized.communication.graph_objects import count_dimensions
-from decentralized.experiments.pruning_grid import Plan, plan_experiment, run_plan
+from decentralized.experiments.cell_prunings import Prunings
+from decentralized.experiments.experiment_plan import Plan
+from decentralized.experiments.pruning_grid import plan_experiment, run_prunings
 from decentralized.storage.folder_reader import RunFolder
 from decentralized.training.storage.resolve import find_pruning_folder
 from decentralized.utils.args import Config
@@ -63,7 +65,7 @@ def experiment(
         check_objects(plan)
         check_student_inputs(flags.get("model_B"), plan.cells[0].config)
         with accept_rows(lambda trajectory: api.name_rows(given, trajectory.job.dataset)):
-            record_path, _ = run_plan(plan, command="", is_in_process=True)
+            record_path, _ = run_prunings(plan, command="", is_in_process=True)
         for cell in plan.cells:
             folder = find_pruning_folder(cell.config)
             user_network.write_start(cell.config.model, folder)  # for dl.open
@@ -145,11 +147,11 @@ def spell_keywords(settings: dict[str, Any]) -> list[str]:
     return words
 
 
-def check_objects(plan: Plan) -> None:
+def check_objects(plan: Plan[Prunings]) -> None:
     """Refuse objects for other processes, and stored runs that the program's code would now train differently."""
     registries = REGISTRIES | {"pruning_algorithm": INFLUENCE, "selection": SELECTION_RULES, "model_B": NETWORKS}
     for cell in plan.cells:
-        for config in [cell.config, *plan.prunings.configure(cell.config)] if cell.config.cluster else ():
+        for config in [cell.config, *plan.work.configure(cell.config)] if cell.config.cluster else ():
             entries = [registry.get(getattr(config, name)) for name, registry in registries.items()]
             if not all(isinstance(entry, str | Selection | None) for entry in entries):
                 raise UsageError("--cluster cannot send Python objects: pass files and FILE.py:FUNCTION, or remove it.")

@@ -1,6 +1,9 @@
-"""Compare prunings over several settings, methods, shares and seeds.
+"""Run a command with several values: a grid of trainings, or an experiment that also scores and prunes.
 
-    pruning_grid.py   plan and run an experiment
-    cell_prunings.py  all prunings of one of its runs
-    reused_runs.py    where such a run already is
+    training_grid.py     main.py and training.grid; pruning_grid.py: main_pruned.py and dl.experiment
+    experiment_plan.py   run the cells of either, and make their record and their table
+    several_values.py    the command line; cells.py: its combinations; shared_defaults.py: the settings that they share
+    cell_folders.py      names and folders; reused_runs.py: where another command has begun a pruning's run
+    cell_work.py         what a cell does; cell_prunings.py: all prunings of one run
+    cell_needs.py        time, memory and processes; cell_runner.py: run cells here or on a cluster
 """

@@ -13,6 +13,7 @@ import numpy as np
 import torch
 
 from decentralized.data.checked.checked_reading import OF_USERS
+from decentralized.experiments.cell_work import describe_stage
 from decentralized.labels.checked_run import prepare_check
 from decentralized.labels.label_listing import list_caveats
 from decentralized.labels.record_store import load_record
@@ -53,7 +54,7 @@ from decentralized.storage.pruning_sentences import (
     spell_method,
 )
 from decentralized.storage.run_files import read_partition
-from decentralized.storage.run_result import Metric, Result
+from decentralized.storage.run_result import Metric
 from decentralized.training.core.data_split import load_data, resolve_workers
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.measuring.guessing import is_guessing
@@ -138,7 +139,7 @@ class Prunings:
         for pruning in self.configure(job.config):
             introduce_pruning(pruning, job)
 
-    def run_cell(self, config: PruningConfig) -> dict[str, Any]:
+    def run_cell(self, config: PruningConfig) -> list[dict[str, Any]]:
         """Train, score and prune with one setting and one seed. Return the stages that the table compares."""
         # In another process, too, the user has named this code.
         allow_all(value for change in self.changes for value in change.values() if is_own(value))
@@ -156,13 +157,14 @@ class Prunings:
             stages = self.prune_all(stage1)
         unpruned = describe_stage(STAGE1 if config.has_other_network else ALL, stage1.summary, stage1.run_dir)
         unpruned["folder"] = os.path.relpath(stage1.run_dir, stage1.folder)  # a stage 2 can be pruned again
-        return {
+        entry = {
             "metric": vars(Metric.of(stage1.summary)),
             "is_guessing": is_guessing(stage1.job.dataset, stage1.summary),
             "has_picked_checks": has_picked_checks(prepare_check(stage1)),
             "training": describe_stage2_training(describe_training_change(stage1)),
             "stages": [unpruned, *stages],
         }
+        return [entry]
 
     def prune_all(self, stage1: Stage1) -> list[dict[str, Any]]:
         """Train each stage 2, and compare it with its controls."""
@@ -294,11 +296,3 @@ def keeps_top_scores(config: PruningConfig) -> bool:
         return is_top_by_default(config, load_data(resolve_workers(config)).task)
     except UsageError:  # the cell reports it in its turn
         return False
-
-
-def describe_stage(name: str, summary: dict[str, Any], run_dir: Path, share: float | None = None) -> dict[str, Any]:
-    """Return the entry of a training. It holds the result, so that the table outlasts the folder."""
-    entry = {"name": name, "share": share, "folder": run_dir.name, "value": Result.of(summary).value}
-    if len(flipped := RunFolder(run_dir).read_corruption()["flipped"]):
-        entry["flipped"] = int(np.isin(flipped, np.concatenate(read_partition(run_dir))).sum())
-    return entry

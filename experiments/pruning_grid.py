@@ -8,20 +8,20 @@ from __future__ import annotations
 import contextlib
 import dataclasses
 import itertools
-import os
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
+from decentralized.experiments.cell_folders import locate_table, name_grid, place_cells
 from decentralized.experiments.cell_prunings import Prunings
+from decentralized.experiments.cells import Cell, list_cells
+from decentralized.experiments.experiment_plan import Plan, find_exit_code, run_plan
 from decentralized.experiments.reused_runs import reuse_runs
+from decentralized.experiments.several_values import GridConfig, take_flags
 from decentralized.pruning.outputs.score_table import join_score_tables
 from decentralized.storage.folder_reader import RunFolder
 from decentralized.storage.pruning_sentences import UNSCORED
 from decentralized.storage.run_files import read_json
-from decentralized.training import grid
-from decentralized.training.grid_plan import name_grid, plan_cells
 from decentralized.training.runner import follow_first_seed
 from decentralized.training.storage.resolve import find_pruning_folder, resolve_command
 from decentralized.training.storage.run_folder import find_run_folder, lock_run_folder, name_run
@@ -35,39 +35,28 @@ from decentralized.utils.process.progress import say_once
 from decentralized.utils.process.shell_words import join_words
 from decentralized.utils.registry import INFLUENCE, is_of_user
 from decentralized.utils.user_code import parse_options
-from decentralized.visualization.experiment_page import choose_record_path, publish_experiment
 
 WITHIN_CELL = ("train_ratio", "pruning_algorithm", "selection")  # flags whose values share a stage 1
 OTHER_JOBS = ("choose_ratio", "audit", "smoothness", "edges", "explain", "wrong_labels", "compare_alone")
 
 
-@dataclass(frozen=True)
-class Plan:
-    """Hold an experiment before it runs. ``folder``: of its table."""
-
-    name: str
-    folder: Path
-    cells: list[grid.Cell]
-    prunings: Prunings
-
-
 def run_experiment(argv: Sequence[str]) -> int:
     """Run what is missing of an experiment, and print its table. Return the exit code: 2 where a cell failed."""
     plan = plan_experiment(argv)
-    record_path, lines = run_plan(plan, f"python main_pruned.py {join_words(argv)}")
+    record_path, lines = run_prunings(plan, f"python main_pruned.py {join_words(argv)}")
     print("\n".join(lines))
-    return 2 if RunFolder.read_experiment(record_path)["failed"] else 0
+    return find_exit_code(record_path)
 
 
-def plan_experiment(argv: Sequence[str]) -> Plan:
+def plan_experiment(argv: Sequence[str]) -> Plan[Prunings]:
     """Check the flags of an experiment, and find the folder of each of its runs."""
-    words, shared = grid.take_flags(argv, WITHIN_CELL)
+    words, shared = take_flags(argv, WITHIN_CELL)
     first_values = [word for name, values in shared.items() for word in (f"--{name}", choose_example(values))]
     methods = [method for method in shared.get("pruning_algorithm", ()) if method != "noprune"]
     needs_methods = "--methods" not in words and any(is_of_user(INFLUENCE, method) for method in methods)
     if needs_methods:  # so that the options and the names of all of them are known in every pruning
         first_values += ["--methods", *methods]
-    axes, settings = grid.list_cells([*words, *first_values], PruningConfig)
+    axes, settings = list_cells([*words, *first_values], PruningConfig)
     check_experiment(settings[0].config, axes)
     prunings = read_prunings(settings[0].words, shared)
     warn_of_idle_flags(settings[0], prunings, ["methods"] if needs_methods else [])
@@ -75,11 +64,9 @@ def plan_experiment(argv: Sequence[str]) -> Plan:
     name = name_grid(as_given, axes | shared, prunings.changes)
     first = settings[0].config
     if axes:
-        settings = grid.place_cells(share_formula(settings, prunings), name)
-        folder = Path(settings[0].config.results_dir)
+        settings = place_cells(share_formula(settings, prunings), name)
+        folder = locate_table(settings)
         has_seed_folders = True
-        if RunFolder(folder).stage1.has_run and not RunFolder(folder).list_experiments():
-            folder /= "experiment"  # that run has its own report and scores.csv
     else:  # an ordinary run, which other commands may have trained and pruned
         [cell] = settings
         config = resolve_command(dataclasses.replace(cell.config, resume=not cell.config.overwrite), cell.words)
@@ -93,27 +80,14 @@ def plan_experiment(argv: Sequence[str]) -> Plan:
     return Plan(f"{name}_seeds{first.seeds}", folder, cells, prunings)
 
 
-def run_plan(plan: Plan, command: str, is_in_process: bool = False) -> tuple[Path, list[str]]:
-    """Train what is missing. Return the path of the record, and the lines of the table and its files."""
-    folder, prunings = plan.folder, plan.prunings
-    config = plan.cells[0].config
-    trainings = prunings.count_trainings(config)
-    cost = prunings.estimate_cost(config)
-    with lock_run_folder(folder):
-        cells = plan_cells(plan.cells, trainings, cost, prunings.count_finished, prunings.introduce, is_in_process)
-        results = grid.run_cells(cells, prunings.run_cell)
-        if not results:
-            raise UsageError("no run of the experiment has finished, so there is no table.")
-        record = {
-            "name": plan.name,
-            "command": command,
-            "runs": [describe_run(cell, results[cell.name], folder) for cell in cells if cell.name in results],
-            "failed": [cell.name for cell in cells if cell.name not in results],
-        }
-        table = publish_experiment(folder, record, config.plots)
-        if config.plots and len(cells) == 1:
-            update_run_report(RunFolder(folder.parent))
-        return choose_record_path(folder, plan.name), [table, f"scores: {join_all_scores(folder)}"]
+def run_prunings(plan: Plan[Prunings], command: str, is_in_process: bool = False) -> tuple[Path, list[str]]:
+    """Run the plan, and join its scores. Return the path of the record, and the lines of the table and its files."""
+    has_plots = plan.cells[0].config.plots
+    with lock_run_folder(plan.folder):
+        record_path, table = run_plan(plan, command, is_in_process, has_plots)
+        if has_plots and len(plan.cells) == 1:
+            update_run_report(RunFolder(plan.folder.parent))
+        return record_path, [table, f"scores: {join_all_scores(plan.folder)}"]
 
 
 def update_run_report(run: RunFolder) -> None:
@@ -126,7 +100,7 @@ def update_run_report(run: RunFolder) -> None:
         write_report(run)
 
 
-def share_formula(cells: Sequence[grid.Cell], prunings: Prunings) -> list[grid.Cell]:
+def share_formula(cells: Sequence[Cell], prunings: Prunings) -> list[Cell]:
     """Give DICE and Delete their published formulas in all cells, if the training of some is too short for others."""
     with contextlib.suppress(UsageError), refuse_without_memory():  # a cell reports its faults in its turn
         if len({prunings.has_centred_scores(cell.config) for cell in cells}) > 1:
@@ -136,16 +110,16 @@ def share_formula(cells: Sequence[grid.Cell], prunings: Prunings) -> list[grid.C
     return list(cells)
 
 
-def drop_methods(cell: grid.Cell) -> grid.Cell:
+def drop_methods(cell: Cell) -> Cell:
     """Return a cell with the default ``--methods``."""
     return dataclasses.replace(cell, config=dataclasses.replace(cell.config, methods=PruningConfig.methods))
 
 
-def warn_of_idle_flags(setting: grid.Cell, prunings: Prunings, added: Sequence[str]) -> None:
+def warn_of_idle_flags(setting: Cell, prunings: Prunings, added: Sequence[str]) -> None:
     """Warn of each flag for scores and pruning that none of the prunings reads, except the ``added`` ones."""
     configs = [dataclasses.replace(setting.config, stage=2, **change) for change in prunings.changes]
     flags = read_flags(PruningConfig, setting.words, "")
-    idle = {name: value for name, value in flags.items() if not hasattr(grid.GridConfig, name) and name not in added}
+    idle = {name: value for name, value in flags.items() if not hasattr(GridConfig, name) and name not in added}
     if setting.config.stage == 1:
         configs += [dataclasses.replace(configs[0], pruning_algorithm=method) for method in idle.pop("methods", ())]
     for config in configs:
@@ -168,7 +142,7 @@ def check_experiment(config: PruningConfig, axes: Mapping[str, Any]) -> None:
             )
     check_options(config, (), config.stage2_option)
     for name in parse_options(config.stage2_option):
-        if name_option(name, grid.GridConfig) in axes:
+        if name_option(name, GridConfig) in axes:
             raise UsageError(f"the option {name} does not change stage 1, so it accepts only one value.")
     if axes and config.stage1_dir:
         flag = name_flag(next(iter(axes)))
@@ -187,7 +161,7 @@ def read_prunings(words: Sequence[str], shared: Mapping[str, Sequence[str]]) -> 
     return Prunings(changes, read_flags(PruningConfig, words, "").get("methods", ()))
 
 
-def split_seeds(setting: grid.Cell, has_seed_folders: bool) -> list[grid.Cell]:
+def split_seeds(setting: Cell, has_seed_folders: bool) -> list[Cell]:
     """Return a cell for each seed of a setting."""
     config = setting.config
     if config.seeds == 1 and not has_seed_folders:
@@ -199,12 +173,6 @@ def split_seeds(setting: grid.Cell, has_seed_folders: bool) -> list[grid.Cell]:
         of_seed = follow_first_seed(dataclasses.replace(config, seed=seed, seeds=1, run_name=name), first)
         cells.append(dataclasses.replace(setting, name=name, config=of_seed))
     return cells
-
-
-def describe_run(cell: grid.Cell, result: dict[str, Any], folder: Path) -> dict[str, Any]:
-    """Return the entry of a cell in the record of the experiment in this folder."""
-    path = Path(os.path.relpath(find_pruning_folder(cell.config), folder))
-    return {"folder": path.as_posix(), "settings": cell.settings, "seed": cell.config.seed, **result}
 
 
 def join_all_scores(folder: Path) -> Path:

@@ -10,6 +10,7 @@ import dataclasses
 from collections.abc import Sequence
 from pathlib import Path
 
+from decentralized.experiments.cells import Cell
 from decentralized.scoring.stage1 import choose_objective
 from decentralized.storage.folder_reader import RunFolder
 from decentralized.storage.run_files import read_json
@@ -17,7 +18,6 @@ from decentralized.storage.upgrade import is_older, read_run_config
 from decentralized.training.core.data_split import resolve_workers
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.core.run_identity import list_changed_settings
-from decentralized.training.grid import Cell
 from decentralized.training.setup.build import build
 from decentralized.training.storage.resolve import find_pruning_folder
 from decentralized.utils.config.pruning_flags import PruningConfig

@@ -98,7 +98,7 @@ class RunFolder:
     agreed_path = _Entry("agreed.json")  # of a real owner
     verdict_path = _Entry("verdict.json")  # of a team's pruning
     # above the runs of a grid
-    grid_path = _Entry("grid.json")
+    grid_path = _Entry("grid.json")  # up to format 18
 
     def __init__(self, path: str | os.PathLike[str]) -> None:
         self.path = Path(path)

@@ -59,9 +59,7 @@ OBSERVERS = {  # an Observer (training/measuring/observers.py): of a package abo
 }
 
 PICTURES = {  # what a command of training draws when it has ended; their package is above training
-    "run": "decentralized.visualization.report:draw_run",
     "figures": "decentralized.visualization.plots.figures:draw_figures",
-    "grid": "decentralized.visualization.grid_summary:sum_up",
     "forecast": "decentralized.visualization.plots.prediction_plots:draw",
 }
 

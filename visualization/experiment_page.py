@@ -28,6 +28,7 @@ from decentralized.visualization.report.summary import capitalize
 
 def publish_experiment(folder: Path, record: dict[str, Any], has_plots: bool) -> str:
     """Write the files of an experiment. Return its table and their paths, as lines."""
+    folder.mkdir(parents=True, exist_ok=True)
     path = choose_record_path(folder, record["name"])
     turns = [RunFolder.read_experiment(other)["turn"] or 0 for other in RunFolder(folder).list_experiments()]
     write_json(path, record | {"turn": max(turns, default=0) + 1})
@@ -93,5 +94,5 @@ def make_report(folder: Path) -> Report:
         title = f"Earlier: {path.stem}" if sections else "Overview"
         sections.append(Section(title, [*parts, *details, Commands(commands)], is_leading=True))
     scores = find_latest(RunFolder(folder).score_table_path)
-    summary = [Text(f"{scores.name} has the scores and the kept samples of every run.")]
+    summary = [Text(f"{scores.name} has the scores and the kept samples of every run.")] if scores.is_file() else []
     return Report(folder.resolve().name, summary, sections, {path.stem: read_json(path) for path in paths})

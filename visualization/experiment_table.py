@@ -69,7 +69,12 @@ def tabulate_entries(settings: Sequence[Setting], format_cell: Callable[[Setting
             entries = setting.select_entries(selection)
             cells = [format_cell(setting, entries[name]) if name in entries else UNKNOWN for name in columns]
             rows.append([setting.name, selection or UNKNOWN, *cells])
-    return rows
+    return rows if has_prunings(settings) else [[name, *cells] for name, _, *cells in rows]
+
+
+def has_prunings(settings: Sequence[Setting]) -> bool:
+    """Return whether the table has more than the trainings of a grid."""
+    return any(len(setting.entries) > 1 for setting in settings)
 
 
 def format_entry(setting: Setting, entry: Entry) -> str:
@@ -84,7 +89,7 @@ def describe_table(settings: Sequence[Setting]) -> str:
     shares = {setting.share for setting in settings}
     if shares == {AUTO}:
         caption += " after removing harmful samples and wrong labels"
-    elif len(shares) == 1:
+    elif len(shares) == 1 and has_prunings(settings):
         caption += f" with {pruning_sentences.format_share(settings[0].share)} of the samples kept"
     seeds = max(setting.seeds for setting in settings)
     return f"{caption}: mean ± standard deviation of {seeds} seeds" if seeds > 1 else f"{caption}: one seed"

@@ -1,4 +1,4 @@
-"""A grid of runs, from grid.json and the runs' records: a table, a picture of the metric over the values, a page.
+"""Draw the metric of a grid over its values, and write the page that links to the reports of its runs.
 
 Legend: V values of a flag, S seeds.
 """
@@ -6,8 +6,9 @@ Legend: V values of a flag, S seeds.
 from __future__ import annotations
 
 import itertools
+import os
 import textwrap
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -18,18 +19,15 @@ from matplotlib.figure import Figure
 from matplotlib.lines import Line2D
 from matplotlib.ticker import MaxNLocator
 
-from decentralized.storage.checked_json import damaged
 from decentralized.storage.folder_reader import RunFolder
-from decentralized.storage.run_files import PathLike, read_record
-from decentralized.utils.config.second_network import OF_A_NETWORK
-from decentralized.utils.errors import UsageError
 from decentralized.utils.wording import spell_list
 from decentralized.visualization.drawing.fonts import plain
 from decentralized.visualization.drawing.measures import Measure, number_axis
-from decentralized.visualization.drawing.style import LONGEST_LABEL, category, note, save, styled
+from decentralized.visualization.drawing.style import LONGEST_LABEL, category, save, styled
+from decentralized.visualization.experiment_results import ALL, Entry, Setting, read_settings
 from decentralized.visualization.reading.run_names import spell_flag
-from decentralized.visualization.reading.run_rows import Row, rows_of
-from decentralized.visualization.run_table import table, write_index
+from decentralized.visualization.reading.run_rows import rows_of
+from decentralized.visualization.run_table import write_index
 
 MOST_PANELS = 6
 MOST_LINES = 28
@@ -38,35 +36,16 @@ LONGEST_VALUE = 34  # letters of a name at the axis
 RATES = ("lr", "server_lr", "outer_lr", "wd")  # always on a logarithmic axis
 
 
-def sum_up(folder: PathLike, plots: bool = True) -> list[str]:
-    """Return the table of a grid's runs and, with ``plots``, write grid.png and index.html; as lines to be printed.
-    Raises UsageError where a record is damaged."""
-    folder = Path(folder)
-    record = read_record(RunFolder(folder).grid_path, "axes", "runs")
-    points = _points(folder, record)
-    if not points:
-        raise UsageError(f"no run of {RunFolder(folder).grid_path} has been trained")
-    rows = [row for _, row in points]
-    lines = [table(rows, further=OF_A_NETWORK)]
-    if plots:
-        axes = {str(name): [str(value) for value in values] for name, values in record["axes"].items()}
-        picture = save(draw_grid(axes, points), folder / "grid.png")
-        lines.append(str(picture))
-        lines.append(str(write_index(folder / "index.html", rows, folder.name, picture)))
-    return lines
-
-
-def _points(folder: Path, record: dict[str, Any]) -> list[tuple[dict[str, str], Row]]:
-    """Return the settings of each run that has begun, and its row."""
-    points = []
-    try:
-        dict(record["axes"])
-        for run in record["runs"]:
-            rows = rows_of(folder / run["folder"], folder)
-            points += [(dict(run["settings"]), row) for row in rows if row.name == run["folder"]]
-    except (TypeError, KeyError, AttributeError, ValueError) as error:
-        raise damaged(RunFolder(folder).grid_path, "'axes' and 'runs' must say which values each run has") from error
-    return points
+def publish_grid(record_path: Path, folder: Path) -> str:
+    """Write grid.png and index.html into the folder that holds the runs of a record. Return their paths, as lines."""
+    settings = read_settings(record_path.parent, RunFolder.read_experiment(record_path))
+    picture = save(draw_grid(settings), folder / "grid.png")
+    rows = []
+    for setting in settings:
+        name = Path(os.path.relpath(setting.entries[ALL].stages[0], folder)).parts[0]
+        rows += [row for row in rows_of(folder / name, folder) if row.name == name]
+    page = write_index(folder / "index.html", rows, folder.name, picture)
+    return f"figure: {picture}\nreport: {page}"
 
 
 @dataclass
@@ -75,40 +54,42 @@ class _Series:
 
     name: str
     look: dict[str, Any]
-    rows: dict[str, Row]  # by the value of that flag
+    rows: dict[str, Entry]  # by the value of that flag
 
     def select(self, values: Sequence[str]) -> tuple[list[int], np.ndarray, np.ndarray]:
         """Return the places of the values that have a result, its means, and its deviations over seeds (or 0)."""
         places = [place for place, value in enumerate(values) if value in self.rows]
         found = [self.rows[values[place]] for place in places]
-        return places, np.array([row.mean for row in found]), np.nan_to_num([row.deviation for row in found])
+        return places, np.array([row.mean for row in found]), np.array([row.deviation or 0 for row in found])
 
 
 @styled
-def draw_grid(axes: dict[str, list[str]], points: list[tuple[dict[str, str], Row]]) -> Figure:
+def draw_grid(settings: Sequence[Setting]) -> Figure:
     """Draw the metric over the flag with the most values (numbers first), and a series for each combination of the
     others. With three and more flags, the one with the fewest values has a panel for each.
 
     Numbers are joined by lines, and stand on a logarithmic axis where they are rates or span a factor of 5. Names are
     rows, with a point for each result.
     """
-    ended = [(settings, row) for settings, row in points if row.values]
-    metrics = {row.metric["name"]: row.metric for _, row in ended}
-    name = next(iter(metrics), "")
-    measure = Measure(name, metrics[name]["higher_is_better"], metrics[name]["unit"]) if name else None
-    ended = [(settings, row) for settings, row in ended if row.metric["name"] == name]
-    if ended:  # values with which no run could be trained have no place
-        seen = {flag: {one.get(flag) for one, _ in ended} for flag in axes}
-        axes = {flag: [value for value in values if value in seen[flag]] for flag, values in axes.items()}
-        axes = {flag: values for flag, values in axes.items() if len(values) > 1} or axes
+    metric = settings[0].metric
+    measure = Measure.wrap(metric)
+    results = [(setting.flags, setting.entries[ALL]) for setting in settings if setting.metric.name == metric.name]
+    axes: dict[str, list[str]] = {}
+    for flag, value in dict.fromkeys(pair for flags, _ in results for pair in flags.items()):
+        axes.setdefault(flag, []).append(value)
+    axes = {flag: values for flag, values in axes.items() if len(values) > 1} or axes
+
+    def find_entries(wanted: Mapping[str, str | None]) -> list[Entry]:
+        """Return the runs with these values. One that does not take an option stands for all of its values."""
+        return [entry for flags, entry in results if all(flags.get(flag, one) == one for flag, one in wanted.items())]
+
     order = sorted(axes, key=lambda flag: (_read_numbers(axes[flag]) is not None, len(axes[flag])), reverse=True)
     over, rest = order[0], order[1:]
     split = rest.pop() if len(rest) > 1 and len(axes[rest[-1]]) <= MOST_PANELS else None
     panels = axes[split] if split else [None]
     values, number_V = axes[over], _read_numbers(axes[over])
-    lines = [line for line in itertools.product(*(axes[flag] for flag in rest))
-             if any(all(one.get(flag) == value for flag, value in zip(rest, line, strict=True)) for one, _ in ended)]
-    lines = lines[:MOST_LINES]
+    lines = list(itertools.product(*(axes[flag] for flag in rest)))
+    lines = [line for line in lines if find_entries(dict(zip(rest, line, strict=True)))][:MOST_LINES]
 
     height = 4.2 if number_V is not None else float(np.clip(1.3 + len(values) * (0.22 + 0.13 * len(lines)), 2.4, 12))
     figure = Figure(figsize=(max(6.4, 1.6 + 3.6 * len(panels)), height))
@@ -117,7 +98,7 @@ def draw_grid(axes: dict[str, list[str]], points: list[tuple[dict[str, str], Row
         every = []
         for k, line in enumerate(lines):
             wanted = dict(zip(rest, line, strict=True)) | ({split: panel} if split else {})
-            rows = {one[over]: row for one, row in ended if all(one.get(flag) == wanted[flag] for flag in wanted)}
+            rows = {value: entry for value in values for entry in find_entries(wanted | {over: value})}
             every.append(_Series(", ".join(line), category(k), rows))
         if number_V is None:
             _draw_names(part, every, values)
@@ -125,10 +106,6 @@ def draw_grid(axes: dict[str, list[str]], points: list[tuple[dict[str, str], Row
             _draw_numbers(part, every, values, number_V, is_log=over in RATES)
         if split:
             part.set_title(plain(f"{spell_flag(split)} {panel}", 34))
-        if measure is None:
-            part.set(xticks=[], yticks=[])
-            note(part, "no run has ended")
-            continue
         axis = part.xaxis if number_V is None else part.yaxis
         number_axis(axis, measure)
         if number_V is None or part is drawn[0]:
@@ -146,12 +123,8 @@ def draw_grid(axes: dict[str, list[str]], points: list[tuple[dict[str, str], Row
         figure.legend(handles=handles, loc=where, title=title, alignment="left")
     flags = [spell_flag(flag) for flag in (over, *rest, *([split] if split else []))]
     listed = spell_list(flags)
-    title = f"Test {measure.words if measure else 'results'} by {listed}"
-    if counts := sorted({len(row.values) for _, row in ended}):
-        seeds = " to ".join(map(str, dict.fromkeys([counts[0], counts[-1]])))
-        title += f" ({seeds} seeds, ± standard deviation)" if counts[-1] > 1 else " (1 seed)"
-    if unfinished := sum(row.unfinished for _, row in points):
-        title += f"; left out: {unfinished} unfinished run{'s' * (unfinished > 1)}"
+    seeds = settings[0].seeds
+    title = f"Test {measure.words} by {listed} ({f'{seeds} seeds, ± standard deviation' if seeds > 1 else '1 seed'})"
     figure.suptitle(textwrap.fill(title, round(12 * figure.get_figwidth())), x=0.01, ha="left", fontsize=11)
     return figure
 

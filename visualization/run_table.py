@@ -115,17 +115,16 @@ def spell_column(rows: Sequence[Row], column: str) -> Column:
     return [column, *spell_settings(rows, column)]
 
 
-def table(rows: Sequence[Row], columns: Sequence[str] | None = None, further: Sequence[str] = ()) -> str:
+def table(rows: Sequence[Row], columns: Sequence[str] | None = None) -> str:
     """Return runs as a table for the terminal.
 
     ``columns`` takes the names that --columns takes. The default is the settings that differ, the result, and as many
-    further columns as fit the terminal. The ``further`` settings are shown even if only their defaults differ.
+    further columns as fit the terminal.
     """
     if columns:
         return _align([spell_column(rows, column) for column in read_columns(rows, columns)])
     width = shutil.get_terminal_size((USUAL_WIDTH, 24)).columns
     settings = choose_settings(rows)
-    settings += [name for name in list_left_out(rows, settings) if name in further]
     shown = _spell_main_columns(rows, settings, width)
     left_out = []
     for detail in _list_details(rows):

@@ -9,8 +9,8 @@ from PIL import Image
 
 from decentralized import main
 from decentralized.data.recognition import recognize
+from decentralized.experiments.training_grid import command_of, plan_grid
 from decentralized.homogeneous.args import WalkConfig
-from decentralized.training.grid import cells_of, command_of
 from decentralized.utils.args import Config
 from decentralized.utils.config.parser import parse
 from decentralized.utils.config.pruning_flags import PruningConfig
@@ -213,6 +213,6 @@ def test_a_grid_looks_once_and_names_it(tmp_path, monkeypatch):
     monkeypatch.setitem(RECOGNITION, "data", lambda *asked: looked.append(asked) or "timeseries")
     words = ["--dataset_path", str(tmp_path / "mine"), "--results_dir", str(tmp_path), "--lr", "0.1", "0.2", "0.3"]
     with restore_settings():  # as in a command
-        _, cells = cells_of(words)
+        cells = plan_grid(words).cells
     assert len(looked) == 1 and {cell.config.dataset_name for cell in cells} == {"timeseries"}
     assert all("--dataset_name timeseries" in command_of(cell) for cell in cells)

@@ -11,11 +11,12 @@ from sklearn.datasets import load_digits
 
 import decentralized as dl
 from decentralized import main, main_pruned
+from decentralized.experiments import cell_needs
+from decentralized.experiments.cell_needs import Needs, count_processes
+from decentralized.experiments.training_grid import plan_grid
 from decentralized.pruning.rules.request import select_best
 from decentralized.scoring import score_cache, stage1
 from decentralized.storage.score_files import read_scores
-from decentralized.training import grid_plan
-from decentralized.training.grid_plan import Needs, count_processes
 from decentralized.training.trainer import Trainer
 from decentralized.utils.config.parser import make_config
 from decentralized.utils.config.pruning_flags import PruningConfig
@@ -29,7 +30,7 @@ GRID = ("--mode", "ring", "all-to-all", "--pruning_algorithm", "if", "delete", *
 
 @pytest.fixture(autouse=True)
 def one_core(monkeypatch):
-    monkeypatch.setattr(grid_plan, "cores", lambda: 1)
+    monkeypatch.setattr(cell_needs, "cores", lambda: 1)
 
 
 def count_calls(monkeypatch, owner, name):
@@ -75,7 +76,7 @@ def test_an_interrupted_experiment_does_everything_once_and_ends_with_table_and_
 @pytest.mark.usefixtures("forked_processes")
 def test_cells_side_by_side_give_the_same_table(tmp_path, monkeypatch, capsys):
     here = prune(tmp_path, *GRID, "--threads", "1", name="here")
-    monkeypatch.setattr(grid_plan, "count_processes", lambda needs: 2)
+    monkeypatch.setattr(cell_needs, "count_processes", lambda needs: 2)
     there = prune(tmp_path, *GRID, name="there")
     assert "2 runs at a time" in capsys.readouterr().err
     assert (here / "table.csv").read_text() == (there / "table.csv").read_text()
@@ -83,16 +84,15 @@ def test_cells_side_by_side_give_the_same_table(tmp_path, monkeypatch, capsys):
 
 @pytest.mark.parametrize("flags, cluster", [((), "local:2"), (("--threads", "1"), None)])
 def test_given_threads_limit_the_whole_grid(tmp_path, monkeypatch, flags, cluster):
-    planned = []
-    monkeypatch.setattr(grid_plan, "count_processes", lambda needs: 2)
-    monkeypatch.setattr(grid_plan, "train_grid", lambda axes, cells: planned.extend(cells))
-    grid_plan.train_experiment(["--model", "mlp", "--lr", "0.1", "0.2", "--results_dir", str(tmp_path), *flags])
+    monkeypatch.setattr(cell_needs, "count_processes", lambda needs: 2)
+    plan = plan_grid(["--model", "mlp", "--lr", "0.1", "0.2", "--results_dir", str(tmp_path), *flags])
+    planned = cell_needs.plan_cells(plan.cells, plan.work, is_in_process=False)
     assert [cell.config.cluster for cell in planned] == [cluster, cluster]
 
 
 def test_cores_and_memory_limit_the_processes(monkeypatch):
-    monkeypatch.setattr(grid_plan, "cores", lambda: 16)
-    monkeypatch.setattr(grid_plan, "free_memory", lambda has_swap: 10e9)
+    monkeypatch.setattr(cell_needs, "cores", lambda: 16)
+    monkeypatch.setattr(cell_needs, "free_memory", lambda has_swap: 10e9)
     needs = (1, 1e8), (8, 1e8), (16, 1e8), (1, 3e9), (1, 2e10)
     assert [count_processes([Needs(*need, 1)] * 12) for need in needs] == [12, 2, 1, 3, 1]
 
@@ -111,7 +111,7 @@ def test_a_later_experiment_keeps_the_earlier_table(pruned_run, copy_run):
 def test_main_names_a_grid_after_its_settings(tmp_path):
     for more in ([], ["--wd", 0], ["--threads", 1]):
         assert main.main([*SMALL, "--results_dir", tmp_path, "--lr", 0.1, 0.2, *more]) == 0
-    assert len(list(tmp_path.glob("digits_mlp_lr-0.1-0.2_*/grid.json"))) == 2
+    assert len(list(tmp_path.glob("digits_mlp_lr-0.1-0.2_*/experiment.json"))) == 2
 
 
 @pytest.mark.parametrize(

@@ -12,11 +12,11 @@ from scipy.special import expit
 
 import decentralized as dl
 from decentralized import check_labels, main_pruned
+from decentralized.experiments import cell_runner
 from decentralized.experiments.pruning_grid import plan_experiment
 from decentralized.labels import pretrained_judge
 from decentralized.peers.__main__ import main as run_team
 from decentralized.scoring import judge_features
-from decentralized.training import grid
 from decentralized.training.core.data_split import load_data
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.visualization.report import write_report
@@ -92,9 +92,9 @@ def test_added_checks_reach_another_process(judge, photos, tmp_path):
     train(tmp_path, *photos)
     flags = "--checked_labels val --pruning_algorithm if el2n --train_ratio auto --no-control".split()
     plan = plan_experiment(arguments(tmp_path, *photos, "--check_with", judge, *flags))
-    text = json.dumps(grid._elsewhere(plan.cells[0]))
-    answer = json.loads(grid.run_text(plan.prunings.run_cell, PruningConfig, text))
-    assert answer["result"]["stages"][-1]["judge"] == "tiny+val"
+    text = json.dumps(cell_runner._elsewhere(plan.cells[0]))
+    answer = json.loads(cell_runner.run_text(plan.work.run_cell, PruningConfig, text))
+    assert answer["result"][0]["stages"][-1]["judge"] == "tiny+val"
 
 
 @pytest.mark.slow

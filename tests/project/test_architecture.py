@@ -51,6 +51,7 @@ LAYER_OF_FILE = {  # files that lie where readers look for them, and count as pa
     "pruning/choosing/selections.py": "scoring",  # Stage1.selection asks it
     "pruning/choosing/kept_samples.py": "pruning/stage2",
     "peers/upgrade.py": "peers/links", "peers/owner_state.py": "peers/exchange",  # the steps of a team ask them
+    "training/grid.py": "experiments",  # a documented command
     "decentralized/module_finder.py": "utils",  # python -m needs it before any package
 }  # fmt: skip
 # Of these names the folder says which file is meant.
@@ -163,7 +164,7 @@ def test_folders_say_what_belongs_there():
     assert all(ast.get_docstring(tree_of(ROOT / folder / "__init__.py")) for folder in set(FOLDERS) - {"federated/app"})
 
 
-@pytest.mark.parametrize("folder", ["labels", *(name for name in FOLDERS if name.startswith("pruning"))])
+@pytest.mark.parametrize("folder", ["labels", "experiments", *(name for name in FOLDERS if name.startswith("pruning"))])
 def test_the_map_of_a_folder_names_its_files(folder):
     named = re.findall(r"(?<![\w/])\w+\.py", ast.get_docstring(tree_of(ROOT / folder / "__init__.py")))
     if folder == "pruning/rules":  # the registry is the map of the selections
@@ -230,7 +231,7 @@ def test_no_cycles():
 def test_the_scripts_import_only_drawing_and_grids_late(module):
     path = ROOT / MODULES[module]
     late = imports(path) - imports(path, at_start=True)
-    allowed = ("visualization.", "experiments.", "training.grid_plan")
+    allowed = ("visualization.", "experiments.")
     assert not [name for name in late if not name.startswith(allowed)]
 
 

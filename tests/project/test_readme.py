@@ -12,10 +12,12 @@ import torch
 
 from decentralized import main, main_pruned
 from decentralized.data import index as data_index, resize as data_resize
+from decentralized.experiments.cells import list_cells
 from decentralized.experiments.pruning_grid import WITHIN_CELL
+from decentralized.experiments.several_values import has_several_values, take_flags
+from decentralized.experiments.training_grid import plan_grid
 from decentralized.peers.__main__ import make_parser as make_peers_parser
 from decentralized.pruning.jobs.scoring_only import configure_command
-from decentralized.training.grid import cells_of, has_several_values, list_cells, take_flags
 from decentralized.utils.args import Config
 from decentralized.utils.config.parser import parse, read_flags
 from decentralized.utils.config.pruning_flags import PruningConfig
@@ -104,7 +106,7 @@ def test_commands_of_applications_are_understood(module, typed, place_ideas):
         if module == "valuation":
             parse(ValuationConfig, words, "")
         elif module == "training.grid":
-            assert len(cells_of(words)[1]) > 1
+            assert len(plan_grid(words).cells) > 1
         elif module == "visualization.runs":
             assert visualization_runs.parser().parse_args(words).folder == "results"
         else:

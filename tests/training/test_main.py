@@ -18,9 +18,9 @@ from decentralized import main, networks
 from decentralized.attribution.method import Method
 from decentralized.data.core.batches import Samples
 from decentralized.data.dataset_loader import load_dataset
+from decentralized.experiments.several_values import GridConfig
 from decentralized.homogeneous.args import PaperConfig, WalkConfig
 from decentralized.storage.run_files import read_labels, read_partition
-from decentralized.training.grid import GridConfig
 from decentralized.training.setup import execution as training_execution
 from decentralized.utils import registry
 from decentralized.utils.args import Config

@@ -14,9 +14,10 @@ from decentralized import main
 from decentralized.attribution.cascade import differentiate_run
 from decentralized.attribution.method import compute_objective
 from decentralized.data.core.batches import Batches
+from decentralized.experiments.cells import list_cells
+from decentralized.experiments.several_values import GridConfig
 from decentralized.training.core import skew
 from decentralized.training.core.skew import adjust_logits, size_batches
-from decentralized.training.grid import GridConfig, list_cells
 from decentralized.training.protocols import load_protocol
 from decentralized.utils.args import Config
 from decentralized.utils.config.parser import parse

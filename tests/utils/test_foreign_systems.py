@@ -11,8 +11,10 @@ from pathlib import Path
 import pytest
 import torch
 
+from decentralized.experiments.cell_folders import place_cells
+from decentralized.experiments.cells import list_cells
+from decentralized.experiments.several_values import GridConfig
 from decentralized.networks.pretrained import load_pretrained
-from decentralized.training.grid import GridConfig, list_cells, place_cells
 from decentralized.utils import files
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.command import command

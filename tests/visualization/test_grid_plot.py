@@ -3,27 +3,29 @@
 from __future__ import annotations
 
 import itertools
-from pathlib import Path
 
 import numpy as np
 import pytest
 from matplotlib.figure import Figure
 
+from decentralized.storage.run_result import Metric
+from decentralized.visualization.experiment_results import ALL, Entry, Setting
 from decentralized.visualization.grid_summary import draw_grid
-from decentralized.visualization.runs import Row
 from tests.visualization.plots.test_plots import assert_legible
 
 ACCURACY = {"name": "accuracy", "unit": "", "higher_is_better": True}
 
 
+def make_setting(flags: dict[str, str], results: list[float]) -> Setting:
+    entry = Entry(ALL, None, False, records_S=[{"value": value} for value in results])
+    return Setting("", flags, 1.0, Metric(**ACCURACY), {ALL: entry}, False, list(range(len(results))))
+
+
 def draw(axes: dict[str, list[str]], seeds: int = 1, failed: str = "") -> Figure:
-    rng, points = np.random.default_rng(0), []
-    for values in itertools.product(*axes.values()):
-        if failed not in values:
-            results = rng.uniform(0.6, 0.9, seeds).tolist()
-            row = Row("run", Path("run"), {}, ACCURACY, results, 1, 1, 1)
-            points.append((dict(zip(axes, values, strict=True)), row))
-    return draw_grid(axes, points)
+    rng = np.random.default_rng(0)
+    runs = [dict(zip(axes, values, strict=True)) for values in itertools.product(*axes.values())]
+    runs = [flags for flags in runs if failed not in flags.values()]
+    return draw_grid([make_setting(flags, rng.uniform(0.6, 0.9, seeds).tolist()) for flags in runs])
 
 
 def test_rates_stand_on_a_logarithmic_axis():
@@ -56,6 +58,7 @@ def test_three_flags_have_panels_whose_titles_do_not_touch():
     assert_legible(figure)
 
 
-def test_a_grid_without_results_says_so():
-    figure = draw({"lr": ["0.1", "0.2"]}, seeds=0)
-    assert "no run has ended" in [text.get_text() for text in figure.axes[0].texts]
+def test_a_run_without_an_option_stands_for_all_of_its_values():
+    heavy = [make_setting({"protocol": "heavy", "beta": beta}, [float(beta)]) for beta in ("0.1", "0.3")]
+    (axes,) = draw_grid([make_setting({"protocol": "gossip"}, [0.5]), *heavy]).axes
+    assert [line.get_ydata().tolist() for line in axes.lines] == [[0.5, 0.5], [0.1, 0.3]]

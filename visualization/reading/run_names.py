@@ -135,7 +135,8 @@ def _phrase_value(name: str, text: str) -> str:
 
 def get_given_name(row: Row) -> str:
     """Return the name that a user gave a run; empty where the name was made of its settings, as in a grid."""
-    if DEFAULT_FOLDER.fullmatch(row.folder.name) or RunFolder(row.folder).parent.grid_path.is_file():
+    parent = RunFolder(row.folder).parent
+    if DEFAULT_FOLDER.fullmatch(row.folder.name) or parent.list_experiments() or parent.grid_path.is_file():
         return ""
     return re.sub(r" stage2_\S+$", "", row.name)
 

@@ -15,9 +15,11 @@ import torch
 from hypothesis import given, strategies as st
 
 from decentralized import main_pruned
+from decentralized.experiments import cell_runner
+from decentralized.experiments.training_grid import plan_grid
 from decentralized.scoring.retrain import mask_samples
 from decentralized.storage.run_files import write_json
-from decentralized.training import grid, job
+from decentralized.training import job
 from decentralized.training.core.prepared_job import Execution
 from decentralized.training.remote.job_files import Recipe, hand_out, parse_recipe, recipes_in, result_path
 from decentralized.training.setup.build import build
@@ -287,8 +289,8 @@ def test_files_that_a_job_needs_are_found_from_any_folder(tmp_path, monkeypatch)
     Path("mine.txt").write_text("3 5 8")
     run = build(Config(model="mlp", num_workers=2, max_train=100, drop_samples="mine.txt", quiet=True))
     one = Recipe.of("retrainings", run, {"rounds": 1, "target": "nodes", "removed": [[]]})
-    _, [cell, _] = grid.cells_of(["--lr", "0.1", "0.2", "--drop_samples", "mine.txt", "--ledger", "signed"])
-    own = grid._elsewhere(cell)["own"]
+    [cell, _] = plan_grid(["--lr", "0.1", "0.2", "--drop_samples", "mine.txt", "--ledger", "signed"]).cells
+    own = cell_runner._elsewhere(cell)["own"]
     monkeypatch.chdir(ROOT)
     assert parse_recipe(json.dumps(one.to_json()), "it").job().identity == run.identity
     assert (own["drop_samples"], own["ledger"]) == (str(tmp_path / "mine.txt"), str(tmp_path / "signed"))

@@ -14,7 +14,8 @@ import torch
 from decentralized import main_pruned
 from decentralized.data import dataset_loader
 from decentralized.data.readers.published import digits
-from decentralized.training import grid, grid_plan
+from decentralized.experiments import cell_needs, cell_runner
+from decentralized.experiments.training_grid import plan_grid
 from decentralized.training.remote.cluster import connected
 from decentralized.training.trainer import Trainer
 from decentralized.utils.process import devices, machine
@@ -50,8 +51,8 @@ def die_at_high_rate(config):
 @pytest.mark.slow
 @pytest.mark.usefixtures("forked_processes")
 def test_a_cell_that_kills_its_process_is_named_and_the_others_finish(tmp_path):
-    _, cells = grid.cells_of(arguments(tmp_path, "--lr", "0.3", "0.1", "0.2", "--cluster", "local:1"))
-    results, failed = grid.try_cells(cells, die_at_high_rate)
+    cells = plan_grid(arguments(tmp_path, "--lr", "0.3", "0.1", "0.2", "--cluster", "local:1")).cells
+    results, failed = cell_runner.try_cells(cells, die_at_high_rate)
     assert results == {"lr-0.1": 0.1, "lr-0.2": 0.2} and "died" in failed["lr-0.3"]
 
 
@@ -81,7 +82,7 @@ def test_a_cell_without_memory_is_left_out_of_the_table(tmp_path, monkeypatch, c
         return finish(trainer)
 
     monkeypatch.setattr(Trainer, "finish", fail_on_ring)
-    monkeypatch.setattr(grid_plan, "cores", lambda: 1)
+    monkeypatch.setattr(cell_needs, "cores", lambda: 1)
     assert main_pruned.main(arguments(tmp_path, "--mode", "ring", "all", "--pruning_algorithm", "random")) == 2
     output = capsys.readouterr()
     assert "mode-ring/seed-0: not enough memory" in output.err and "all-to-all " in output.out

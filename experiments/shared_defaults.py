@@ -2,7 +2,7 @@
 
 A default may follow from a varied flag: ``--protocol qg`` needs SGD, and a table's epochs depend on the workers. Such a
 setting gets one value that all cells can run. Cells with other data, another network or another optimizer keep the
-defaults that follow from these.
+defaults that follow from these. A grid that is continued keeps the settings that its stored runs share.
 """
 
 from __future__ import annotations
@@ -13,7 +13,9 @@ from typing import Any
 
 from decentralized.utils.args import Config
 from decentralized.utils.config.conditions import without_effect
-from decentralized.utils.config.defaults import choose_defaults, needs_table_size
+from decentralized.utils.config.defaults import choose_defaults, is_default, needs_table_size
+from decentralized.utils.config.named_run import list_continued_cells
+from decentralized.utils.config.parser import make_config
 from decentralized.utils.config.skew_flags import REMEDIES
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.command import refuse_without_memory
@@ -24,6 +26,20 @@ LEADING = ("dataset_name", "dataset_path", "model", "pretrained", "weights", "tr
 OF_EACH_CELL = ("alpha", "concentration", "gamma")  # they only translate another flag
 # Every cell can run a general default, except for these: ridge needs its head and its graph, and owners their number.
 SPECIAL_WINS = ("trainable", "mode", "num_workers")
+
+
+def read_shared_settings(command: type[Config], flags: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the settings that all runs under ``--run_name`` have, unless they are given or follow from others."""
+    cells = list_continued_cells(command, flags)
+    if not cells:
+        return {}
+    place = {"results_dir": str(cells[0].path.parent), "resume": True}
+    first, *others = (make_config(Config, {**place, "run_name": cell.path.name}) for cell in cells)
+    names = [name for name in dict.fromkeys([*first.changing_results(), "seeds"]) if name not in flags]
+    shared = [name for name in names if all(getattr(other, name) == getattr(first, name) for other in others)]
+    settings = {name: getattr(first, name) for name in shared if getattr(first, name) not in (None, ())}
+    idle = dict(without_effect(first, settings))
+    return {name: value for name, value in settings.items() if name not in idle and not is_default(first, name)}
 
 
 def share_defaults(command: type[Config], cells: Sequence[Flags]) -> list[dict[str, Any]]:

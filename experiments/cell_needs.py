@@ -1,31 +1,27 @@
-"""Plan the grid that a script with several values runs: its name, its duration, and how many cells run side by side."""
+"""Estimate the time and the memory of cells, and how many of them run side by side."""
 
 from __future__ import annotations
 
 import contextlib
 import dataclasses
+import math
 import os
-import re
 import time
-from collections.abc import Callable, Mapping, Sequence
-from pathlib import Path
-from typing import Any, NamedTuple
+import warnings
+from collections.abc import Sequence
+from typing import NamedTuple
 
 import torch
 
-from decentralized.storage.folder_reader import RunFolder
+from decentralized.experiments.cell_work import Work
+from decentralized.experiments.cells import Cell
 from decentralized.training.core.data_split import resolve_workers
 from decentralized.training.core.prepared_job import Job
-from decentralized.training.grid import Cell, GridConfig, list_cells, place_cells, train_grid
 from decentralized.training.protocols import load_protocol
 from decentralized.training.run_start import describe_data, describe_model
 from decentralized.training.setup.build import build
 from decentralized.training.setup.memory_check import check_memory, estimate_cell
 from decentralized.training.storage.listed_copies import list_data_notes
-from decentralized.training.storage.run_folder import find_run_folder
-from decentralized.utils.config.from_record import absolute
-from decentralized.utils.config.parser import make_parser
-from decentralized.utils.digest import digest_json
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.command import refuse_without_memory
 from decentralized.utils.process.machine import cores, free_memory
@@ -33,10 +29,6 @@ from decentralized.utils.process.progress import say, say_once
 from decentralized.utils.wording import count_noun
 from decentralized.workers.tuning import PART_PRODUCTS
 
-PLACES = (  # flags that leave an experiment in the same folder
-    "results_dir", "run_name", "resume", "overwrite", "quiet", "plots", "threads", "device", "download", "memory_gb",
-    "checkpoint_every", "cluster", "cluster_options", "list", "seeds",
-)  # fmt: skip
 PROCESS_BYTES = 1e9  # of Python with its libraries
 SECONDS_AROUND = 0.5  # to build, test and store a training
 EVALUATION = 1.2  # the time of a run over the time of its steps
@@ -50,46 +42,9 @@ class Needs(NamedTuple):
     seconds: float
 
 
-def train_experiment(argv: Sequence[str]) -> int:
-    """Run main.py with several values: a grid that is named after its settings, and fills the cores."""
-    axes, cells = list_cells(make_parser(GridConfig, "").spell_flags(argv), GridConfig)
-    if not axes:
-        raise UsageError("a flag has the same value twice: give it once, or give different values.")
-    cells = place_cells(cells, name_grid(cells, axes, cells[0].config.seeds))
-    seeds = cells[0].config.seeds
-    if not cells[0].config.list:
-        cells = plan_cells(cells, trainings=seeds, cost=seeds, count_finished=count_finished_seeds)
-    return train_grid(axes, cells)
-
-
-def name_grid(cells: Sequence[Cell], axes: Mapping[str, Sequence[str]], further: Any = None) -> str:
-    """Return a name of the data, the network and the ``axes``, with a digest of all settings and ``further`` ones."""
-    settings = [list_settings(cell.config) for cell in cells]
-    config = cells[0].config
-    parts = [Path(config.dataset_path or config.dataset_name).name, *([] if "model" in axes else [config.model])]
-    parts += ["-".join([name.rpartition("_")[2], *values]) for name, values in sorted(axes.items())]
-    digest = digest_json([sorted(map(digest_json, settings)), further])
-    return f"{re.sub(r'[^A-Za-z0-9._+-]', '-', '_'.join(parts))[:100]}_{digest[:6]}"
-
-
-def list_settings(config: Any) -> dict[str, Any]:
-    """Return the flags that differ from their defaults, except those that only say where and how a run is made."""
-    defaults = type(config)().to_json()
-    values = config.to_json() | absolute(config)
-    return {name: value for name, value in values.items() if value != defaults[name] and name not in PLACES}
-
-
-def plan_cells(
-    cells: Sequence[Cell],
-    trainings: int,
-    cost: float,
-    count_finished: Callable[[Any], int],
-    introduce: Callable[[Job], None] | None = None,
-    is_in_process: bool = False,
-) -> list[Cell]:
+def plan_cells(cells: Sequence[Cell], work: Work, is_in_process: bool) -> list[Cell]:
     """Say how much work the cells are, and return them with the cluster and the threads that fill this machine.
 
-    Each cell has so many ``trainings``, and takes as long as ``cost`` of them. ``introduce`` gets each setting's job.
     ``is_in_process``: start no processes unless ``--cluster`` asks for them.
     """
     first = cells[0].config
@@ -97,7 +52,8 @@ def plan_cells(
         raise UsageError("torchrun trains one run: give each flag one value, or use --cluster without torchrun.")
     if first.cluster == "recipes":
         raise UsageError("--cluster recipes is not available for a grid: use local:K, slurm:K or a Dask scheduler.")
-    finished = {cell.name: 0 if first.overwrite else count_finished(cell.config) for cell in cells}
+    trainings = work.count_trainings(first)
+    finished = {cell.name: 0 if first.overwrite else work.count_finished(cell.config) for cell in cells}
     done = sum(finished.values())
     say(f"the experiment needs {count_noun(trainings * len(cells), 'training')}" + (f"; {done} found" if done else ""))
     if first.cluster and not first.cluster.startswith("local:"):  # other machines, of which nothing is known here
@@ -112,8 +68,7 @@ def plan_cells(
                 say_once(line)
             for line in [*(f"left out: {note}" for note in job.dataset.skipped), *list_data_notes(job)]:
                 say_once(line)
-            if introduce:
-                introduce(job)
+            work.introduce(job)
             of_setting[setting] = measure_needs(job)
             job.engine.close()
     waiting = [cell for cell in cells if finished[cell.name] < trainings and str(cell.settings) in of_setting]
@@ -124,18 +79,13 @@ def plan_cells(
     if first.cluster:
         processes = min(len(needs), int(first.cluster.removeprefix("local:")))
     shares_left = [1 - finished[cell.name] / trainings for cell in waiting]
-    seconds = cost * sum(share * need.seconds for share, need in zip(shares_left, needs, strict=True)) / processes
+    seconds = sum(share * need.seconds for share, need in zip(shares_left, needs, strict=True))
+    seconds *= work.estimate_cost(first) / processes
     say(f"this takes roughly {format_duration(seconds)}, with {count_noun(processes, 'run')} at a time")
     if first.cluster or processes == 1:
         return list(cells)
     placement = {"cluster": f"local:{processes}", "threads": max(need.cores for need in needs)}
     return [dataclasses.replace(cell, config=dataclasses.replace(cell.config, **placement)) for cell in cells]
-
-
-def count_finished_seeds(config: Any) -> int:
-    """Return how many finished trainings the folder of a cell holds."""
-    runs = RunFolder(find_run_folder(config)).locate_seeds(config.seed, config.seeds)
-    return sum(run.stage1.is_finished for run in runs)
 
 
 def measure_needs(job: Job) -> Needs:
@@ -171,6 +121,20 @@ def count_processes(needs: list[Needs]) -> int:
     by_cores = cores() // max(need.cores for need in needs)
     by_memory = int(free_memory(has_swap=False) // max(need.memory for need in needs))
     return max(1, min(len(needs), by_cores, by_memory))
+
+
+def estimate_gigabytes(cells: Sequence[Cell]) -> float:
+    """Return the memory of the largest cell, with the states that its scores may hold."""
+    sizes = [0]
+    for cell in {str(cell.settings): cell for cell in cells}.values():
+        try:
+            with refuse_without_memory():  # this machine may have no GPU
+                job = build(resolve_workers(dataclasses.replace(cell.config, device="cpu", engine="auto", quiet=True)))
+                sizes.append(estimate_cell(job))
+                job.engine.close()
+        except UsageError as error:
+            warnings.warn(f"no estimate of the memory, so set it in --cluster_options: {error}", stacklevel=2)
+    return math.ceil(max(sizes) / 1e9) + getattr(cells[0].config, "memory_gb", 0)
 
 
 def format_duration(seconds: float) -> str:

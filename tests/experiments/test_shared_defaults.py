@@ -7,8 +7,10 @@ import pandas as pd
 import pytest
 
 from decentralized import main, main_pruned
+from decentralized.experiments.cells import list_cells
+from decentralized.experiments.several_values import GridConfig
+from decentralized.experiments.training_grid import command_of, plan_grid
 from decentralized.training.core.data_split import resolve_workers
-from decentralized.training.grid import GridConfig, cells_of, command_of, list_cells
 from decentralized.utils.args import Config
 from decentralized.utils.config.conditions import without_effect
 from decentralized.utils.config.parser import parse
@@ -62,7 +64,7 @@ def test_a_flag_that_every_cell_ignores_is_refused(line):
 
 
 def test_the_listed_command_of_a_cell_trains_that_cell():
-    _, cells = cells_of("--model cnn_quick --protocol gossip fedavg --mode all".split())
+    cells = plan_grid("--model cnn_quick --protocol gossip fedavg --mode all".split()).cells
     assert [cell.config.mode for cell in cells] == ["all", "ring"]
     for cell in cells:
         assert parse(Config, shlex.split(command_of(cell))[2:], "") == cell.config.plain()

@@ -1,0 +1,66 @@
+"""Name an experiment after its settings, and give each of its cells a folder."""
+
+from __future__ import annotations
+
+import dataclasses
+import hashlib
+import re
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+from typing import Any
+
+from decentralized.experiments.cells import Cell
+from decentralized.storage.folder_reader import RunFolder
+from decentralized.utils.config.from_record import absolute
+from decentralized.utils.digest import digest_json
+
+LONGEST_FOLDER = 40  # characters: Windows allows 260 for a whole path
+PLACES = (  # flags that leave an experiment in the same folder
+    "results_dir", "run_name", "resume", "overwrite", "quiet", "plots", "threads", "device", "download", "memory_gb",
+    "checkpoint_every", "cluster", "cluster_options", "list", "seeds",
+)  # fmt: skip
+
+
+def name_grid(cells: Sequence[Cell], axes: Mapping[str, Sequence[str]], further: Any = None) -> str:
+    """Return a name of the data, the network and the ``axes``, with a digest of all settings and ``further`` ones."""
+    settings = [list_settings(cell.config) for cell in cells]
+    config = cells[0].config
+    parts = [Path(config.dataset_path or config.dataset_name).name, *([] if "model" in axes else [config.model])]
+    parts += ["-".join([name.rpartition("_")[2], *values]) for name, values in sorted(axes.items())]
+    digest = digest_json([sorted(map(digest_json, settings)), further])
+    return f"{re.sub(r'[^A-Za-z0-9._+-]', '-', '_'.join(parts))[:100]}_{digest[:6]}"
+
+
+def list_settings(config: Any) -> dict[str, Any]:
+    """Return the flags that differ from their defaults, except those that only say where and how a run is made."""
+    defaults = type(config)().to_json()
+    values = config.to_json() | absolute(config)
+    return {name: value for name, value in values.items() if value != defaults[name] and name not in PLACES}
+
+
+def place_cells(cells: Sequence[Cell], grid_name: str) -> list[Cell]:
+    """Give each cell its folder, below ``--run_name`` or this name."""
+    placed = []
+    for cell in cells:
+        config, words = cell.config, cell.words
+        folder = str(Path(config.results_dir) / (config.run_name or shorten_name(grid_name, config.results_dir)))
+        name = shorten_name(cell.name, folder)
+        if config.dataset_path and not {"--dataset_name", "--config"} & set(words):
+            words = [*words, "--dataset_name", config.dataset_name]
+        own = dataclasses.replace(config, results_dir=folder, run_name=name, resume=not config.overwrite)
+        placed.append(Cell(name, cell.settings, words, own))
+    return placed
+
+
+def shorten_name(name: str, parent: str) -> str:
+    """Return a name for a folder that is short enough for Windows, unless the folder exists under its long name."""
+    if len(name) <= LONGEST_FOLDER or Path(parent, name).is_dir():
+        return name
+    return f"{name[: LONGEST_FOLDER - 9]}_{hashlib.sha256(name.encode()).hexdigest()[:8]}"
+
+
+def locate_table(cells: Sequence[Cell]) -> Path:
+    """Return the folder of the record and the table of placed cells."""
+    folder = RunFolder(cells[0].config.results_dir)
+    is_run = folder.stage1.has_run and not folder.list_experiments()
+    return folder.path / "experiment" if is_run else folder.path  # a run has its own report and scores.csv
