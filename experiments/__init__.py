@@ -1,6 +1,6 @@
 """Run a command with several values: a grid of trainings, or an experiment that also scores and prunes.
 
-    training_grid.py     main.py and training.grid; pruning_grid.py: main_pruned.py and dl.experiment
+    training_grid.py     plan a grid; pruning_grid.py: plan an experiment with prunings
     experiment_plan.py   run the cells of either, and make their record and their table
     several_values.py    the command line; cells.py: its combinations; shared_defaults.py: the settings that they share
     cell_folders.py      names and folders; reused_runs.py: where another command has begun a pruning's run
