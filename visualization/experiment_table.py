@@ -298,7 +298,8 @@ def write_latex(path: Path, settings: Sequence[Setting], notes: Sequence[str]) -
     """Write the table for a paper. The best pruning of each row is bold, and the notes are comments."""
     head, *rows = tabulate_settings(settings)
     best = [find_best(row, row.select_entries(selection)) for row in settings for selection in row.list_selections()]
-    is_bold = [[False, False, *(label in labels for label in list_columns(settings))] for labels in best]
+    columns = list_columns(settings)
+    is_bold = [[False] * (len(head) - len(columns)) + [label in labels for label in columns] for labels in best]
     write_latex_table(path, head, rows, is_bold, [describe_table(settings), "bold: the best pruned mean", *notes])
 
 
