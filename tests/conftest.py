@@ -167,17 +167,14 @@ def save_blank_picture(figure, file, **_):
 
 @pytest.fixture
 def forked_processes(monkeypatch):
-    """Fork the processes of Dask and of benchmarks, so that each of them need not import PyTorch again."""
-    import dask.distributed  # first, because the end of the block below would remove its defaults too
-
+    """Fork the processes of grids and of benchmarks, so that each of them need not import PyTorch again."""
     from tests.own_process import PROCESSES, start_fork_server
 
     start_fork_server()
     forking = SimpleNamespace(get_context=lambda method: PROCESSES)
     monkeypatch.setattr("decentralized.benchmarks.common.multiprocessing", forking)
     monkeypatch.setattr("decentralized.benchmarks.learning.algorithms.get_context", forking.get_context)
-    with dask.config.set({"distributed.worker.multiprocessing-method": "forkserver"}):
-        yield
+    monkeypatch.setattr("decentralized.training.remote.local_processes.PROCESSES", PROCESSES)
 
 
 # --- runs that are trained once; a test that changes one takes a copy

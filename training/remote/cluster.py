@@ -14,13 +14,13 @@ import logging
 import shlex
 import signal
 import sys
-import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Generator, Iterator, Sequence
 from importlib.util import find_spec
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from decentralized.training.remote.job_files import Recipe, done, find_older_results, hand_out, result_there
+from decentralized.training.remote.local_processes import run_locally
 from decentralized.utils.errors import UsageError, advise_extra
 
 if TYPE_CHECKING:
@@ -35,8 +35,7 @@ QUIET_SERVERS = {
     "distributed.worker.http.routes": [],
     "distributed.worker.profile.enabled": False,  # it interrupts a training a hundred times a second
 }
-# Dask would give up a local worker whose restart takes 15 seconds, and the tasks would then wait forever.
-PATIENT_RESTARTS = {"distributed.deploy.lost-worker-timeout": "1d"}
+DEATHS = "several workers died at the same task, possibly out of memory: give them more memory"
 
 
 def completed(
@@ -68,13 +67,39 @@ def completed(
 def texts(
     cluster: str, tasks: list[str], work: Callable[[str], str] = done, memory_gb: float = 0, death: str | None = None
 ) -> Iterator[tuple[int, str]]:
-    """(k, ``work(tasks[k])``) as they end. A task whose worker dies starts again on another one (as often as Dask's
-    ``distributed.scheduler.allowed-failures`` says: three times); one that fails would fail there, too. (Through joblib
-    a killed worker lost the results of all.) ``death``: the result of a task that kills its workers. Without it, such a
-    task ends all."""
+    """Yield (k, ``work(tasks[k])``) as they end. A task whose worker dies starts again on another one. One that fails
+    would fail there, too. ``death``: the result of a task that kills its workers. Without it, such a task ends all."""
+    is_local = cluster.startswith("local:")
+    ended = run_here(cluster, tasks, work) if is_local else run_on_dask(cluster, tasks, work, memory_gb)
+    with contextlib.closing(ended):
+        for k, text in ended:
+            if (result := death if text is None else text) is None:
+                raise explain_stop(cluster, DEATHS + (", or lower --memory_gb" if memory_gb else ""))
+            yield k, result
+
+
+def explain_stop(cluster: str, problem: object) -> UsageError:
+    """Return the error for work that ended early."""
+    advice = "Finished tasks are kept; run the same command to continue."
+    return UsageError(f"--cluster {cluster}: {str(problem).rstrip('.')}. {advice}")
+
+
+def run_here(
+    cluster: str, tasks: list[str], work: Callable[[str], str]
+) -> Generator[tuple[int, str | None], None, None]:
+    """Yield the results of the processes of ``local:K``."""
+    try:
+        yield from run_locally(int(cluster.removeprefix("local:")), tasks, work)
+    except (UsageError, OSError) as error:
+        raise explain_stop(cluster, error) from error
+
+
+def run_on_dask(
+    cluster: str, tasks: list[str], work: Callable[[str], str], memory_gb: float
+) -> Generator[tuple[int, str | None], None, None]:
+    """Yield (k, ``work(tasks[k])``) as Dask finishes them. The result is None if a task kills its workers."""
     from dask.distributed import CancelledError, KilledWorker, as_completed
 
-    problem = None
     with connected(cluster, memory_gb) as client:
         index = {client.submit(work, task, pure=False): k for k, task in enumerate(tasks)}
         suspects: list[int] = []  # Dask also blames the tasks that only waited at a worker
@@ -84,8 +109,6 @@ def texts(
             for _ in futures:
                 if cluster.startswith("slurm:"):
                     client.cluster.wait_until(ended.has_ready)
-                elif cluster.startswith("local:"):
-                    wait_with_workers(client, int(cluster.removeprefix("local:")), ended.has_ready)
                 yield next(ended)
 
         def list_ended() -> Iterator[Any]:
@@ -99,74 +122,33 @@ def texts(
             try:
                 result = future.result()
             except KilledWorker:
-                if death is not None:
-                    if index[future] in suspects:
-                        yield index[future], death
-                    else:
-                        suspects.append(index[future])
-                    continue
-                problem = "several workers died at the same task, possibly out of memory: give them more memory"
-                problem += ", or lower --memory_gb" if memory_gb else ""
+                if index[future] in suspects:
+                    yield index[future], None
+                else:
+                    suspects.append(index[future])
+                continue
             except (UsageError, CancelledError, OSError) as error:
-                failed = future.status == "error"  # the task itself, and not the way to it
-                problem = (
-                    str(error).rstrip(".") if failed else "the scheduler is gone: start it again"
-                )
+                has_failed = future.status == "error"  # the task itself, and not the way to it
+                raise explain_stop(cluster, error if has_failed else "the scheduler is gone: start it again") from error
             except RuntimeError as error:
                 if "deserialization" not in str(error):
                     raise
                 problem = "the scheduler does not find this project's code: start it in the project's folder"
-            if problem:
-                break
+                raise explain_stop(cluster, problem) from error
             yield index[future], result
             future.release()
-    if problem:
-        raise UsageError(f"--cluster {cluster}: {problem}. Finished tasks are kept; run the same command to continue.")
-
-
-def wait_with_workers(client: Client, count: int, is_ready: Callable[[], bool]) -> None:
-    """Wait for a result of local workers. Start new ones if all are gone, since Dask's own restart can fail."""
-    last_seen = time.monotonic()
-    while not is_ready():
-        time.sleep(0.02)
-        if client.cluster.scheduler.workers:
-            last_seen = time.monotonic()
-        elif time.monotonic() - last_seen > 2 * SECONDS_FOR_WORKERS:
-            client.cluster.scale(len(client.cluster.worker_spec) + count)  # it still counts the dead ones
-            last_seen = time.monotonic()
 
 
 @contextlib.contextmanager
 def connected(cluster: str, memory_gb: float = 0) -> Iterator[Client]:
-    """``local:K`` starts K single-threaded processes here, which only this process can reach; ``slurm:K`` keeps K jobs
-    in SLURM's queue (``slurm:K?FILE``: with the options of a YAML file), with room for ``memory_gb`` of states;
-    ``tcp://host:port`` and ``tls://host:port`` use a scheduler that is there."""
+    """Connect to Dask. ``slurm:K`` keeps K jobs in SLURM's queue (``slurm:K?FILE``: with the options of a YAML file),
+    with room for ``memory_gb`` of states. ``tcp://host:port`` and ``tls://host:port`` use a scheduler that is there."""
     import dask
-    from dask.distributed import Client, LocalCluster
+    from dask.distributed import Client
 
     for name in logging.root.manager.loggerDict:
         if name.startswith(("distributed", "tornado")):  # they tell every lost connection with a traceback
             logging.getLogger(name).setLevel(logging.CRITICAL)
-    if cluster.startswith("local:"):
-        worker_count = int(cluster.removeprefix("local:"))
-        with (
-            dask.config.set(QUIET_SERVERS | PATIENT_RESTARTS),
-            LocalCluster(
-                n_workers=worker_count,
-                threads_per_worker=1,
-                host="127.0.0.1",
-                dashboard_address=None,
-                silence_logs=50,
-                security=True,  # TLS with a fresh key, since every user of a server can reach 127.0.0.1
-                memory_limit=0,  # Dask would kill a large cell at 1/K of the memory
-            ) as local,
-            Client(local) as client,
-        ):
-            close_web_servers(client)
-            yield client
-            with contextlib.suppress(OSError):  # Dask fails if it closes while a killed worker restarts
-                client.wait_for_workers(worker_count, timeout=SECONDS_FOR_WORKERS)
-        return
     if cluster.startswith("slurm:"):
         with dask.config.set(QUIET_SERVERS), slurm_cluster(cluster, memory_gb) as jobs, Client(jobs) as client:
             close_web_servers(client)

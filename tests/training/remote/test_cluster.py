@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import itertools
 import json
 import os
 import signal
@@ -12,13 +11,11 @@ import sys
 import time
 from collections.abc import Iterator
 from pathlib import Path
-from types import SimpleNamespace
 
 import pytest
 
 from decentralized import main_pruned
 from decentralized.federated.processes import descendants
-from decentralized.training.remote import cluster
 from decentralized.training.remote.cluster import slurm_options, texts
 from decentralized.utils.config.parser import parse
 from decentralized.utils.config.pruning_flags import PruningConfig
@@ -58,27 +55,13 @@ def undisturbed(tmp_path_factory):
 
 
 @pytest.mark.slow
-def test_a_killed_worker_is_replaced(tmp_path, undisturbed, monkeypatch):
-    monkeypatch.setitem(ENVIRONMENT, "DASK_DISTRIBUTED__DEPLOY__LOST_WORKER_TIMEOUT", "500ms")  # as on a busy machine
+def test_a_killed_worker_is_replaced(tmp_path, undisturbed):
     process = start(tmp_path, "--cluster", "local:1")  # so that only its replacement can finish the audit
     children = [p for p in descendants(process.pid) if b"spawn_main" in Path(f"/proc/{p}/cmdline").read_bytes()]
     os.kill(children[-1], signal.SIGKILL)
     _, errors = process.communicate(timeout=800)
     assert process.returncode == 0, errors
     assert command.load(tmp_path / "run" / "audit.json") == undisturbed | {"queries": None}  # made elsewhere
-
-
-@pytest.mark.slow
-def test_local_workers_that_are_gone_for_good_are_started_again(monkeypatch):
-    with cluster.connected("local:1") as client:
-        [nanny] = client.cluster.workers.values()
-        client.sync(nanny.close)
-        future = client.submit(len, "abc")
-        with monkeypatch.context() as patch:
-            moments = itertools.chain([0], itertools.repeat(1000))
-            patch.setattr(cluster, "time", SimpleNamespace(monotonic=lambda: next(moments), sleep=time.sleep))
-            cluster.wait_with_workers(client, 1, future.done)
-        assert future.result() == 3
 
 
 @contextlib.contextmanager

@@ -2,7 +2,6 @@
 
 import os
 import socket
-import ssl
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -16,30 +15,27 @@ from decentralized.data import dataset_loader
 from decentralized.data.readers.published import digits
 from decentralized.experiments import cell_needs, cell_runner
 from decentralized.experiments.training_grid import plan_grid
-from decentralized.training.remote.cluster import connected
+from decentralized.training.remote.cluster import texts
 from decentralized.training.trainer import Trainer
 from decentralized.utils.process import devices, machine
 from decentralized.utils.registry import DATASETS
 from tests.command import arguments
 
 
-def list_ports(pid):
-    return {one.laddr for one in psutil.Process(pid).net_connections() if one.status == psutil.CONN_LISTEN}
+def report_or_sleep(task):
+    if task == "sleep":
+        time.sleep(1000)
+    return f"{os.getpid()} {len(psutil.Process().net_connections())}"
 
 
 @pytest.mark.slow
 @pytest.mark.usefixtures("forked_processes")
-def test_every_port_of_a_local_cluster_demands_a_certificate():
-    context = ssl.create_default_context()
-    context.check_hostname = False
-    context.verify_mode = ssl.CERT_NONE
-    earlier_ports = list_ports(os.getpid())
-    with connected("local:1") as client:
-        ports = list_ports(client.submit(os.getpid).result()) | (list_ports(os.getpid()) - earlier_ports)
-        assert len(ports) == 3  # the scheduler, the worker and its supervisor
-        for port in ports:
-            with context.wrap_socket(socket.create_connection(port, timeout=60)) as link, pytest.raises(ssl.SSLError):
-                link.recv(1)
+def test_local_processes_open_no_port_and_end_with_their_caller():
+    results = texts("local:1", ["report", "sleep", "sleep"], report_or_sleep)
+    pid, ports = map(int, next(results)[1].split())
+    process = psutil.Process(pid)
+    results.close()
+    assert ports == 0 and not psutil.wait_procs([process], timeout=600)[1]
 
 
 def die_at_high_rate(config):
@@ -54,23 +50,6 @@ def test_a_cell_that_kills_its_process_is_named_and_the_others_finish(tmp_path):
     cells = plan_grid(arguments(tmp_path, "--lr", "0.3", "0.1", "0.2", "--cluster", "local:1")).cells
     results, failed = cell_runner.try_cells(cells, die_at_high_rate)
     assert results == {"lr-0.1": 0.1, "lr-0.2": 0.2} and "died" in failed["lr-0.3"]
-
-
-@pytest.mark.slow
-@pytest.mark.usefixtures("forked_processes")
-def test_a_local_cluster_closes_only_after_a_killed_worker_is_back(monkeypatch):
-    from dask.distributed import KilledWorker, LocalCluster
-
-    close, worker_counts = LocalCluster.__exit__, []
-
-    def count_and_close(cluster, *error):
-        worker_counts.append(len(cluster.scheduler.workers))
-        return close(cluster, *error)
-
-    monkeypatch.setattr(LocalCluster, "__exit__", count_and_close)
-    with connected("local:1") as client, pytest.raises(KilledWorker):
-        client.submit(os._exit, 1).result()
-    assert worker_counts == [1]
 
 
 def test_a_cell_without_memory_is_left_out_of_the_table(tmp_path, monkeypatch, capsys):

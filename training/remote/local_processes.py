@@ -1,0 +1,64 @@
+"""Run tasks in processes of this machine. They talk through pipes, so no other user can reach them."""
+
+from __future__ import annotations
+
+import multiprocessing
+import os
+import signal
+import threading
+from collections.abc import Callable, Generator
+from concurrent.futures import ProcessPoolExecutor, ThreadPoolExecutor, as_completed
+from concurrent.futures.process import BrokenProcessPool
+from multiprocessing.connection import Connection
+from queue import SimpleQueue
+
+PROCESSES = multiprocessing.get_context("spawn")  # a fork would inherit threads and the GPU's state
+ATTEMPTS = 3
+
+
+def run_locally(
+    count: int, tasks: list[str], work: Callable[[str], str]
+) -> Generator[tuple[int, str | None], None, None]:
+    """Yield (k, ``work(tasks[k])``) as ``count`` processes finish them.
+
+    A task whose process dies is repeated in a new one. Its result is None if that happens at every attempt.
+    """
+    os.environ.setdefault("OMP_NUM_THREADS", "1")  # for the processes, which share the cores
+    lifeline, held_end = PROCESSES.Pipe(duplex=False)
+    idle: SimpleQueue[ProcessPoolExecutor] = SimpleQueue()
+
+    def make_pool() -> ProcessPoolExecutor:
+        return ProcessPoolExecutor(1, PROCESSES, follow_parent, (lifeline,))  # one process: a death breaks a whole pool
+
+    def attempt(task: str) -> str | None:
+        for _ in range(ATTEMPTS):
+            if held_end.closed:
+                break
+            pool = idle.get()
+            try:
+                return pool.submit(work, task).result()
+            except BrokenProcessPool:
+                pool = make_pool()
+            finally:
+                idle.put(pool)
+        return None
+
+    for _ in range(count):
+        idle.put(make_pool())
+    with lifeline, ThreadPoolExecutor(count) as threads, held_end:
+        index = {threads.submit(attempt, task): k for k, task in enumerate(tasks)}
+        for future in as_completed(index):
+            yield index[future], future.result()
+        for _ in range(count):
+            idle.get().shutdown()
+
+
+def follow_parent(lifeline: Connection) -> None:
+    """Leave Ctrl-C to the parent, and end this process as soon as the parent closes its end or dies."""
+
+    def await_end() -> None:
+        lifeline.poll(None)
+        os._exit(1)
+
+    signal.signal(signal.SIGINT, signal.SIG_IGN)
+    threading.Thread(target=await_end, daemon=True).start()
