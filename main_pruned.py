@@ -73,7 +73,7 @@ def run(config: PruningConfig) -> dict[str, Any]:
         # 2. Score each training sample (utils/influence.py). The scores are also stored.
         scores_n = load_pruning_scores(stage1, method) if method != "noprune" and share != 1 else None
 
-        # 3. Remove harmful samples, then wrong labels, then redundant samples (pruning/choosing/kept_samples.py).
+        # 3. Remove harmful samples, then wrong labels, then the least useful ones (pruning/rules/triage.py).
         kept_ids = select_kept_samples(stage1, method, share, scores_n)
 
         # 4. Stage 2 trains on the kept samples: anew, or with --stage2_from stage1 briefly from that model.

@@ -64,8 +64,9 @@ from decentralized.utils.process.progress import Progress
 #     V = mean over validation of (Q_g' r)(Q_a' a)'
 #     score_i = (1/n) (Q_g' r_i)' [V / (d + delta)] (Q_a' a_i)
 #
-# That takes O(n + v) work, in float64 because the inverse magnifies rounding. The numbers equal those of pyDVL's
-# EkfacInfluence. attribution/if_variants.py has other losses than cross-entropy, and the call of pyDVL itself.
+# That takes O(n + v) work, in float64 because the inverse magnifies rounding. With the objective "loss", the numbers
+# equal those of pyDVL's EkfacInfluence with update_diagonal=True and hessian_regularization=delta.
+# attribution/if_variants.py has other losses than cross-entropy, and the call of pyDVL itself.
 
 
 def score_by_last_layer(trajectory: Trajectory, options: Options, progress: Progress) -> Tensor:
