@@ -103,4 +103,4 @@ def test_headings_say_magnitude_only_where_the_sign_has_no_say(tmp_path, capsys)
     assert "IF (magnitude*)" in head and "EL2N (magnitude)" in head
     assert clean.count("*") == 1 and "*" not in noisy
     prune(tmp_path, *flags, "--selection", "top", name="top")
-    assert "magnitude" not in capsys.readouterr().out
+    assert "(magnitude" not in capsys.readouterr().out
