@@ -182,7 +182,7 @@ def _find_saved_kind(place: Path, text_column: str | None) -> str:
 
 def _find_nested_kind(table: Table, text_column: str | None) -> str | None:
     """Return the data set for a table whose samples are images, clips or vectors; None for others, and beside texts."""
-    if not any(has_nested_cells(column.iloc[1:]) for _, column in table.cells.items()):
+    if not any(has_nested_cells(cells_R[1:]) for cells_R in table.arrays.values()):
         return None
     try:
         named = unpack_cells(name_table(table), kept=_request_roles().label_names)
@@ -287,7 +287,7 @@ def _kinds_of_table(
     if suffix_of(file) == ".txt" and _is_prose(file):
         return []
     table = read_table(file, beginning=True)
-    if any(_names_files(column, stems) for _, column in table.cells.items()):
+    if stems and any(_names_files(column, stems) for _, column in table.cells.items()):
         return []
     if is_alone:
         refuse_as_data(table)
@@ -312,12 +312,13 @@ def _kinds_of_table(
     except UsageError as error:
         unknown = error if text_column else None
     # Lists of tokens count as texts, but no other printed lists.
-    columns = [column for _, column in table.cells.items() if not has_nested_cells(column.iloc[1:])]
-    columns += [] if texts is None else [texts]
+    columns = [cells_R for cells_R in table.arrays.values() if not has_nested_cells(cells_R[1:])]
+    columns += [] if texts is None else [texts.to_numpy()]
     has_texts = any(map(is_in_words, columns))
     if text_column is not None and texts is not None:
         return ["text"]
-    has_texts &= texts is not None or sum(not is_in_words(column) for _, column in body.items()) <= FEW_FEATURES
+    if has_texts and texts is None:
+        has_texts = sum(not is_in_words(column) for _, column in body.items()) <= FEW_FEATURES
     if label_column is not None and texts is None or (not has_texts and has_numbers and _has_classes(named)):
         return ["table"]
     in_words = texts is not None and is_in_words(texts)
@@ -364,7 +365,7 @@ def _is_prose(file: Path) -> bool:
 
 def _names_files(column: pd.Series, stems: set[str]) -> bool:
     """Return whether most cells name a file, each another one."""
-    return bool(stems) and column.nunique() > len(column) / 2 and find_stems(column, stems).isin(stems).mean() > 0.5
+    return column.nunique() > len(column) / 2 and find_stems(column, stems).isin(stems).mean() > 0.5
 
 
 def _counts_steps(timed: Timed) -> bool:

@@ -25,6 +25,7 @@ from decentralized.utils.errors import UsageError, spell_flags
 PathLike = str | os.PathLike[str]
 
 LARGEST_FILE = 10**9  # bytes: a matrix of 10,000 workers, ids of a hundred million samples
+SIGNED_NUMBER = re.compile(r"[+-](inf|nan|[$€£]?[.,]?\d[\d.,' ]*(e[+-]?\d+)? ?[%$€£]?)", re.IGNORECASE)
 RETRIES = (0.05, 0.2, 0.5, 1.0)  # seconds to wait for a file that another program holds
 
 
@@ -161,9 +162,9 @@ def protect_cell(text: str) -> str:
     number or only signs, such as the class +."""
     text = text.replace("\r", " ")  # csv would write it without quotes, as the end of a line
     plain = unicodedata.normalize("NFKC", text).strip()  # white space is skipped, and wide characters count too
-    is_number = re.fullmatch(r"[+-](inf|nan|[$€£]?[.,]?\d[\d.,' ]*(e[+-]?\d+)? ?[%$€£]?)", plain, re.IGNORECASE)
-    is_harmless = is_number or not plain.strip("+-")
-    return f"'{text}" if plain[:1] in ("=", "+", "-", "@") and not is_harmless else text
+    if not plain.startswith(("=", "+", "-", "@")) or SIGNED_NUMBER.fullmatch(plain) or not plain.strip("+-"):
+        return text
+    return f"'{text}"
 
 
 def encode_csv(text: str) -> bytes:

@@ -15,6 +15,7 @@ import numpy as np
 import pandas as pd
 
 from decentralized.data.core.file_search import listed
+from decentralized.data.tables.cell_values import Cells, are_plain
 from decentralized.data.tables.nested_cells import FEW_CELLS, hold_cells, read_cell
 from decentralized.data.tables.notation import write_cells
 from decentralized.data.tables.table_files import ExportRoles, plain_name
@@ -48,7 +49,8 @@ def find_columns(cells: pd.DataFrame, pattern: re.Pattern[str], but: Collection[
 def has_annotation_columns(cells: pd.DataFrame) -> bool:
     """Return whether any column may say who has given a label, or whether it counts."""
     has_annotators = bool(find_columns(cells, ONE_ANNOTATOR) or find_columns(cells, WORKER))
-    return has_annotators or any(_read_verdicts(column) is not None for _, column in cells.items())
+    texts_KR = cells.select_dtypes(exclude="number").to_numpy().T
+    return has_annotators or any(_read_verdicts(texts_R) is not None for texts_R in texts_KR)
 
 
 def find_annotation_columns(cells: pd.DataFrame) -> list[str]:
@@ -97,12 +99,12 @@ def _keep_submitted(cell: str, statuses: str) -> Any:
     return [answer for answer, verdict in zip(answers, verdicts, strict=True) if str(verdict) in ACCEPTED]
 
 
-def _read_verdicts(column: pd.Series) -> np.ndarray | None:
+def _read_verdicts(column: Cells) -> np.ndarray | None:
     """Return the cells in lower case, if most are verdicts and some do not accept; else None."""
     if column.dtype.kind != "O":
         return None
-    first_cells = list(islice(filter(None, column.to_numpy()), FEW_CELLS))
-    if 2 * sum(_spell_verdict(cell) in VERDICTS for cell in first_cells) <= len(first_cells):
+    first_cells = list(islice(filter(None, np.asarray(column)), FEW_CELLS))
+    if are_plain(first_cells) or 2 * sum(_spell_verdict(cell) in VERDICTS for cell in first_cells) <= len(first_cells):
         return None
     verdict_R = np.array(list(map(_spell_verdict, column)), dtype=object)
     return None if NOT_ACCEPTED.isdisjoint(verdict_R) else verdict_R

@@ -62,13 +62,14 @@ def find_checked_columns(cells: pd.DataFrame, label: str) -> list[str]:
         return []
     classes = {spell_category(str(cell)) for cell in labels}
     checked = []
-    for name in cells.columns.drop(label):
-        is_filled_R = cells[name].notna() & cells[name].ne("")
-        if 0 < is_filled_R.mean() <= MOST_FILLED:
-            counts = write_cells(cells[name][is_filled_R]).value_counts()
-            is_class = [spell_category(str(cell)) in classes for cell in counts.index]
-            if sum(is_class) > 1 and counts[is_class].sum() >= LEAST_KNOWN * counts.sum():
-                checked.append(name)
+    texts = cells.select_dtypes(exclude="number")
+    empty_counts = pd.Series((texts.to_numpy() == "").sum(0), texts.columns).reindex(cells.columns, fill_value=0)
+    shares = (cells.count() - empty_counts).drop(label) / len(cells)
+    for name in shares.index[(shares > 0) & (shares <= MOST_FILLED)]:
+        counts = write_cells(cells[name][cells[name].notna() & cells[name].ne("")]).value_counts()
+        is_class = [spell_category(str(cell)) in classes for cell in counts.index]
+        if sum(is_class) > 1 and counts[is_class].sum() >= LEAST_KNOWN * counts.sum():
+            checked.append(name)
     return checked
 
 

@@ -10,22 +10,26 @@ import re
 from collections import Counter
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, field, replace
+from itertools import compress
 
 import numpy as np
 import pandas as pd
 
 from decentralized.data.columns.description import Choice
+from decentralized.data.tables.cell_values import read_plain_numbers
 from decentralized.data.tables.multipliers import has_multipliers
 from decentralized.data.tables.notation import (
     LONG_YEAR,
     MULTIPLIERS,
-    NO_NUMBER,
+    Amounts,
     DateCounts,
     NumberCounts,
+    find_missing,
     parse_amounts,
     parse_dates,
     read_hours,
     spell_category,
+    write_array,
     write_cells,
 )
 from decentralized.data.tables.separated_text import SAMPLE
@@ -33,7 +37,7 @@ from decentralized.data.tables.table_files import Table
 
 FEW = 20  # distinct whole numbers that are classes and not values
 SHORT = 100  # rows, below which the values of a category are seldom repeated either
-PADDED = re.compile(r"^0\d{3,}$", re.MULTILINE)
+PADDED = re.compile(r"\n0\d{3,}(?=\n)")
 DIGITS = re.compile(r"[\d.\n]*")
 COLLISIONS = 5.0  # that measured whole numbers would have, where counted ones have none
 
@@ -86,10 +90,7 @@ class CellCounts:
 
 def summarize_table(table: Table, choices: Mapping[str, Choice]) -> dict[str, CellCounts]:
     """Return the counts of each column of a table with names."""
-    return {
-        name: summarize_column(table.cells[name], table.separator, table.types.get(name, ""), choices.get(name))
-        for name in table.cells
-    }
+    return {name: summarize_column(table, name, choices.get(name)) for name in table.arrays}
 
 
 def add_summaries(summaries: Iterable[Mapping[str, CellCounts]]) -> dict[str, CellCounts]:
@@ -100,23 +101,27 @@ def add_summaries(summaries: Iterable[Mapping[str, CellCounts]]) -> dict[str, Ce
     return total
 
 
-def summarize_column(column: pd.Series, separator: str, declared: str, choice: Choice | None = None) -> CellCounts:
+def summarize_column(table: Table, name: str, choice: Choice | None = None) -> CellCounts:
     """Count the cells of a column, and how many of them are numbers, times and dates.
 
-    ``declared`` is the type that the file gives the column. Parsing is slow, so a sample of the distinct cells decides
-    what is worth parsing, unless the user's ``choice`` names the kind."""
+    Parsing is slow, so a sample of the distinct cells decides what is worth parsing, unless the user's ``choice`` names
+    the kind."""
     choice = choice or Choice()
-    column = empty_cells(column, choice.absent or ())
-    counts, known_D = _count_cells(column, declared)
-    sample = known_D.iloc[:: len(known_D) // SAMPLE + 1]
+    declared = table.types.get(name, "")
+    cells_R = _get_cells(table, name, choice.absent)
+    counts, known_D = _count_cells(cells_R, declared)
+    sample_D = known_D[:: len(known_D) // SAMPLE + 1]
 
-    if len(known_D) <= SAMPLE or choice.kind in ("number", "value") or _has_numbers(sample):
-        if _is_multiplied(column, known_D, choice):
-            counts = replace(counts, multiplied=len(column))
-        counts = _add_number_counts(counts, column, known_D, separator, declared)
+    if len(known_D) <= SAMPLE or choice.kind in ("number", "value") or _has_numbers(sample_D):
+        if _is_multiplied(name, known_D, choice):
+            counts = replace(counts, multiplied=len(cells_R))
+        amounts = parse_column(table, name, choice.absent, has_multipliers=counts.multiplied > 0)
+        counts = _add_number_counts(counts, amounts, cells_R, known_D, declared)
 
-    is_mostly_text = column.dtype.kind == "O" and 2 * counts.numbers < counts.known
+    is_mostly_text = cells_R.dtype.kind == "O" and 2 * counts.numbers < counts.known
     if is_mostly_text or choice.kind in ("date", "time"):
+        column = pd.Series(cells_R, dtype=cells_R.dtype)
+        sample = pd.Series(sample_D, dtype=cells_R.dtype)
         if choice.kind == "time" or np.isfinite(read_hours(sample)).any():
             counts = replace(counts, hours=int(np.isfinite(read_hours(column)).sum()))
         if choice.kind == "date" or _has_dates(sample):
@@ -126,33 +131,49 @@ def summarize_column(column: pd.Series, separator: str, declared: str, choice: C
     return counts
 
 
-def _count_cells(column: pd.Series, declared: str) -> tuple[CellCounts, pd.Series]:
+def parse_column(table: Table, name: str, absent: tuple[str, ...] | None, has_multipliers: bool) -> Amounts:
+    """Parse a column as numbers, in which the ``absent`` words are missing. The table keeps the result, because the
+    counts, the search for codes and the features all need it."""
+    key = (name, absent or (), has_multipliers)
+    if key not in table.parsed:
+        is_declared = table.types.get(name) == "number"
+        table.parsed[key] = parse_amounts(_get_cells(table, name, absent), table.separator, is_declared, has_multipliers)
+    return table.parsed[key]
+
+
+def _get_cells(table: Table, name: str, absent: tuple[str, ...] | None) -> np.ndarray:
+    """Return the cells [R] of a column, in which the ``absent`` words are empty."""
+    return empty_cells(table.cells[name], absent).to_numpy() if absent else table.arrays[name]
+
+
+def _count_cells(cells_R: np.ndarray, declared: str) -> tuple[CellCounts, np.ndarray]:
     """Return the counts that need no parsing, and the distinct cells that are neither empty nor a word such as NA."""
-    codes_R, cells_D = pd.factorize(column.to_numpy())
-    count_D = np.bincount(codes_R[codes_R >= 0], minlength=len(cells_D))
-    if column.dtype.kind == "O":
-        is_missing_D = np.array([cell.lower() in NO_NUMBER for cell in cells_D], dtype=bool)
+    if cells_R.dtype.kind == "O":
+        tally = Counter(cells_R.tolist())
+        texts = list(tally)
+        missing = {word: tally.pop(word) for word in compress(texts, find_missing(texts).tolist())}
+        known_D = np.fromiter(tally, object, len(tally))
     else:
-        is_missing_D = np.zeros(len(cells_D), dtype=bool)
-    missing_counts = zip(cells_D[is_missing_D], count_D[is_missing_D], strict=True)
-    known_D = pd.Series(cells_D[~is_missing_D], dtype=column.dtype)
+        is_missing_R = np.isnan(cells_R)
+        missing = {"": int(is_missing_R.sum())}
+        known_D = pd.unique(cells_R[~is_missing_R])
 
     distinct_count = len(known_D)
     few_values = None
     if len(known_D) <= 2 * FEW:  # several spellings of one value may leave few values
-        spellings = frozenset(map(spell_category, write_cells(known_D)))
+        spellings = frozenset(map(spell_category, write_array(known_D)))
         distinct_count = len(spellings)
         few_values = spellings if len(spellings) <= FEW else None
 
-    row_count = len(column)
+    row_count = len(cells_R)
     differing_share = 0.5 if row_count >= SHORT else 0.8
     counts = CellCounts(
         rows=row_count,
-        known=int(count_D[~is_missing_D].sum()),
+        known=row_count - sum(missing.values()),
         distinct=distinct_count,
         odd=len(known_D),
         differing=row_count if len(known_D) > differing_share * row_count else 0,
-        words=Counter({word: int(count) for word, count in missing_counts if word}),
+        words=Counter({word: count for word, count in missing.items() if word}),
         types=Counter({declared: row_count}),
         few=few_values,
     )
@@ -160,40 +181,40 @@ def _count_cells(column: pd.Series, declared: str) -> tuple[CellCounts, pd.Serie
 
 
 def _add_number_counts(
-    counts: CellCounts, column: pd.Series, known_D: pd.Series, separator: str, declared: str
+    counts: CellCounts, amounts: Amounts, cells_R: np.ndarray, known_D: np.ndarray, declared: str
 ) -> CellCounts:
-    """Parse a column as numbers, and return its counts with what that shows. ``known_D`` holds its distinct cells."""
-    amounts = parse_amounts(column, separator, declared == "number", has_multipliers=counts.multiplied > 0)
+    """Return the counts of a column with what its numbers show. ``known_D`` holds its distinct cells."""
     values_R = amounts.read(amounts.counts.proven or ".", amounts.counts.unit)
-    depends_on_mark_R = amounts.by_mark["."] != amounts.by_mark[","]
-    is_fraction_R = np.isfinite(values_R) & (values_R != np.floor(values_R)) & ~depends_on_mark_R
+    is_fraction_R = (values_R > np.floor(values_R)) & (amounts.by_mark["."] == amounts.by_mark[","])
 
-    is_text = column.dtype.kind == "O" and declared != "number"
-    all_text = "\n".join(known_D) if is_text else ""
+    is_text = cells_R.dtype.kind == "O" and declared != "number"
+    all_text = "\n".join(known_D.tolist()) if is_text else ""
     is_code = declared == "text" and not counts.words and DIGITS.fullmatch(all_text) is not None
     return replace(
         counts,
         amounts=amounts.counts,
-        odd=column[np.isinf(values_R)].nunique(),
-        fractions=int(is_fraction_R.sum()),
-        padded=len(PADDED.findall(all_text)),
-        counting=len(column) if counts_rows(values_R) else 0,
-        types=Counter({"code" if is_code else declared: len(column)}),
+        odd=len(set(cells_R[np.isinf(values_R)])),
+        fractions=int(np.count_nonzero(is_fraction_R)),
+        padded=len(PADDED.findall(f"\n{all_text}\n")),
+        counting=counts.rows if counts_rows(values_R) else 0,
+        types=Counter(code=counts.rows) if is_code else counts.types,
     )
 
 
-def _is_multiplied(column: pd.Series, known_D: pd.Series, choice: Choice) -> bool:
+def _is_multiplied(name: str, known_D: np.ndarray, choice: Choice) -> bool:
     """Return whether 1.2K is 1200 in a column. The unit K in --columns says that it is not."""
     if choice.has_multipliers is not None:
         return choice.has_multipliers
-    if column.dtype.kind != "O" or (choice.unit or "").lower() in MULTIPLIERS:
+    if known_D.dtype.kind != "O" or (choice.unit or "").lower() in MULTIPLIERS:
         return False
-    return has_multipliers(str(column.name), known_D.tolist())
+    return has_multipliers(name, known_D.tolist())
 
 
-def _has_numbers(cells: pd.Series) -> bool:
+def _has_numbers(cells_D: np.ndarray) -> bool:
     """Return whether any cell is a number."""
-    return bool(np.isfinite(parse_amounts(cells, has_multipliers=True).by_mark["."]).any())
+    if cells_D.dtype.kind == "O" and read_plain_numbers(cells_D[:1]) is not None:
+        return True
+    return bool(np.isfinite(parse_amounts(cells_D, has_multipliers=True).by_mark["."]).any())
 
 
 def _has_dates(cells: pd.Series) -> bool:
@@ -224,10 +245,11 @@ def counts_rows(values_R: np.ndarray) -> bool:
     They are no feature, because tables are often sorted by their label.
     """
     R = len(values_R)
-    if R < 5 or not np.isfinite(values_R).all() or (values_R != np.floor(values_R)).any():
+    sorted_R = np.sort(values_R)
+    if R < 5 or not -np.inf < sorted_R[0] <= sorted_R[-1] < np.inf:  # NaN comes last
         return False
-    gaps = np.diff(np.sort(values_R))
-    if gaps.min() != 1:
+    gaps = sorted_R[1:] - sorted_R[:-1]
+    if gaps.min() != 1 or (values_R != np.floor(values_R)).any():
         return False
     span = gaps.sum() + 1
     would_repeat = R * R >= 2 * COLLISIONS * span  # R random values in this span give R * R / (2 * span) equal pairs

@@ -24,7 +24,7 @@ from decentralized.data.labelling.column_roles import (
     split_names,
 )
 from decentralized.data.tables.cell_values import MARKS, ORDERS
-from decentralized.data.tables.notation import NO_NUMBER, PROTECTED, spell_category, write_cells
+from decentralized.data.tables.notation import NO_NUMBER, PROTECTED, spell_category, write_array
 from decentralized.data.tables.separated_text import SAMPLE
 from decentralized.data.tables.table_files import one_line, plain_name, read_table
 from decentralized.utils.errors import UsageError, unknown_name
@@ -158,12 +158,13 @@ def match_name(asked: str, names: Sequence[str], what: str) -> str:
 # ---- what users see ----------------------------------------------------------------------------------------------
 
 
-def tabulate_column(column: Column, cells: pd.Series, values_R: np.ndarray | None) -> tuple[str, ...]:
+def tabulate_column(column: Column, cells_R: np.ndarray, values_R: np.ndarray | None) -> tuple[str, ...]:
     """Return the row that describes a column, with the fields of HEADER. ``values_R`` holds the values that its cells
     were read as, or is None if they were not read."""
     notation = WRITTEN.get(column.mark, column.order)
-    missing_words = _list_missing_words(column, cells)
-    example = _choose_example(column, cells, values_R, missing_words)
+    is_read = column.kind in QUANTITIES and values_R is not None
+    missing_words = _list_missing_words(column, cells_R[pd.isna(values_R)] if is_read else cells_R)
+    example = _choose_example(column, cells_R, values_R, missing_words)
     remarks = []
     if column.values:
         remarks.append(count_noun(len(column.values), "value"))
@@ -172,32 +173,32 @@ def tabulate_column(column: Column, cells: pd.Series, values_R: np.ndarray | Non
     return column.name, column.kind, notation, column.unit, BETWEEN.join(missing_words), example, "; ".join(remarks)
 
 
-def _list_missing_words(column: Column, cells: pd.Series) -> list[str]:
+def _list_missing_words(column: Column, cells_R: np.ndarray) -> list[str]:
     """List the words in a column's cells that are read as missing values."""
     is_used = column.kind in (*FEATURES, *LABELS, "owner", "group")
-    may_have_words = cells.dtype.kind == "O" or column.absent
-    if not is_used or not may_have_words:
+    may_have_words = cells_R.dtype.kind == "O" or column.absent
+    if not is_used or not may_have_words or not len(cells_R):
         return []
     missing_words = spell_absent(column)
     if column.kind in QUANTITIES:
         missing_words |= NO_NUMBER
-    texts = (text for text in write_cells(cells).unique() if text)
+    texts = (text for text in pd.unique(write_array(cells_R)) if text)
     if column.absent:
         return sorted(text for text in texts if spell_category(text) in missing_words)
     return sorted(text for text in texts if len(text) < 9 and text.lower() in missing_words)  # the usual ones are short
 
 
-def _choose_example(column: Column, cells: pd.Series, values_R: np.ndarray | None, missing_words: list[str]) -> str:
+def _choose_example(column: Column, cells_R: np.ndarray, values_R: np.ndarray | None, missing_words: list[str]) -> str:
     """Return one of the first cells as an example, with the value that it was read as if that is not obvious."""
-    texts = write_cells(cells.iloc[:SAMPLE]).tolist()
+    texts = write_array(cells_R[:SAMPLE]).tolist()
     filled_rows = [row for row, text in enumerate(texts) if text and text not in missing_words]
     if not filled_rows:
         return ""
     if column.kind in QUANTITIES and values_R is not None:
-        parsed_rows = [row for row in filled_rows if np.isfinite(values_R[row])]
+        is_parsed = np.isfinite(values_R[:SAMPLE]).tolist()
+        parsed_rows = [row for row in filled_rows if is_parsed[row]]
         if parsed_rows:
-            ambiguous_rows = [row for row in parsed_rows if AMBIGUOUS_NUMBER.search(texts[row])]
-            row = (ambiguous_rows or parsed_rows)[0]
+            row = next((row for row in parsed_rows if AMBIGUOUS_NUMBER.search(texts[row])), parsed_rows[0])
             return _show_reading(column, texts[row], values_R[row])
     return one_line(texts[filled_rows[0]])[: 2 * WIDEST]
 

@@ -13,6 +13,7 @@ import re
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
+from itertools import repeat
 from typing import Any
 
 import numpy as np
@@ -20,7 +21,7 @@ import pandas as pd
 import torch
 from torch import Tensor
 
-from decentralized.data.columns.cell_counts import empty_cells
+from decentralized.data.columns.cell_counts import empty_cells, parse_column
 from decentralized.data.columns.description import LEFT_OUT, Column, read_column
 from decentralized.data.columns.guesses import ONE_VALUE, WRITTEN
 from decentralized.data.columns.quantiles import measure_scale
@@ -44,34 +45,27 @@ YES_OR_NO = ({"1", "true", "yes", "y"}, {"0", "false", "no", "n"})
 def read_values(table: Table, columns: Sequence[Column]) -> tuple[Values, list[str]]:
     """Read these columns of a table. Return their values, and notes on cells that are not as described."""
     numeric_columns = [column for column in columns if column.kind in ("number", "value")]
-    amounts = {column.name: _parse_numeric_column(table, column) for column in numeric_columns}
+    amounts = {one.name: parse_column(table, one.name, one.absent, one.has_multipliers) for one in numeric_columns}
     marks, notes = follow_marks(numeric_columns, amounts)
     values: Values = {}
     for column in columns:
-        cells = table.cells[column.name]
         if column.kind == "category":
-            values[column.name] = notation.read_categories(cells, spell_absent(column)).to_numpy()
+            values[column.name] = notation.read_categories(table.cells[column.name], spell_absent(column)).to_numpy()
             continue
         if column.name in amounts:
             values_R = read_numbers(column, amounts.pop(column.name), marks[column.name], notes)
         elif column.kind == "time":
-            values_R = notation.read_hours(empty_cells(cells, column.absent or ()))
+            values_R = notation.read_hours(empty_cells(table.cells[column.name], column.absent or ()))
         else:
+            cells = table.cells[column.name]
             values_R = read_days(column, empty_cells(cells, column.absent or ()), notes)
             if column.is_past:
                 values_R = notation.move_into_past(values_R, cells)
         is_unreadable_R = np.isinf(values_R)
         if is_unreadable_R.any():
-            notes.append(_describe_unreadable(column.name, cells[is_unreadable_R]))
+            notes.append(_describe_unreadable(column.name, table.cells[column.name][is_unreadable_R]))
         values[column.name] = np.where(is_unreadable_R, np.nan, values_R)
     return values, notes
-
-
-def _parse_numeric_column(table: Table, column: Column) -> Amounts:
-    """Parse the cells of a column as numbers, after emptying those that stand for a missing value."""
-    cells = empty_cells(table.cells[column.name], column.absent or ())
-    is_declared = table.types.get(column.name) == "number"
-    return notation.parse_amounts(cells, table.separator, is_declared, column.has_multipliers)
 
 
 def _describe_unreadable(name: str, cells: pd.Series) -> str:
@@ -200,7 +194,7 @@ def fit_column(column: Column, parts: Sequence[np.ndarray]) -> Column:
 def _fit_quantities(column: Column, parts: Sequence[np.ndarray]) -> Column:
     """Return a column of numbers, times or dates with its scales, and with whether values are missing."""
     row_count = sum(map(len, parts))
-    missing_count = sum(int(np.isnan(part).sum()) for part in parts)
+    missing_count = sum(int(np.count_nonzero(np.isnan(part))) for part in parts)
     has_hours = column.kind == "date" and any((part[np.isfinite(part)] % 1).any() for part in parts)
     fitted = measure_scales(column, parts, of_dates=4 if has_hours else 3)
     is_constant = fitted.scales[0].low == fitted.scales[0].high and missing_count in (0, row_count)
@@ -270,7 +264,7 @@ def encode_values(values: Values, columns: Sequence[Column]) -> np.ndarray:
             f"columns with --ignore_columns ({widest} has {max(widths):,} features)"
         )
     features_RF = np.zeros((R, sum(widths)), dtype=np.float32)
-    for column, start, width in zip(columns, np.cumsum([0, *widths]), widths, strict=False):
+    for column, start in zip(columns, np.cumsum([0, *widths]).tolist(), strict=False):
         values_R = values[column.name]
         if column.kind == "category":
             place_R = place_categories(column, values_R)
@@ -281,7 +275,8 @@ def encode_values(values: Values, columns: Sequence[Column]) -> np.ndarray:
         column_features = split_quantities(column, values_R)[: len(column.quantities)]
         if column.has_gaps:
             column_features.append(np.isnan(values_R))
-        features_RF[:, start : start + width] = np.stack(column_features, 1)
+        for place, feature_R in enumerate(column_features, start):
+            features_RF[:, place] = feature_R
     return features_RF
 
 
@@ -317,7 +312,7 @@ def place_categories(column: Column, values_R: np.ndarray) -> np.ndarray:
         places = {
             word: k for same in YES_OR_NO for value, k in places.items() if value in same for word in same
         } | places
-    return pd.Series(values_R, dtype=object).map(places).fillna(-1).to_numpy(np.int64)
+    return np.fromiter(map(places.get, values_R, repeat(-1)), np.int64, len(values_R))
 
 
 def say_surprises(values: Values, columns: Sequence[Column]) -> Iterator[str]:

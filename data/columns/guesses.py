@@ -34,6 +34,8 @@ CODES = re.compile(  # the end of a name: zip_income is a quantity, and so is li
     r"\b(zip|(zip|post|postal|pin|area)code|postal|postale|plz|postleitzahl|cep|fips|icd ?\d*|(?<!\bof )code|\w+ id)"
     r"( ?\d)?$"
 )
+WORD = re.compile(r"[^\W_]+|#")
+HUMP = re.compile(r"(?<=[a-z])(?=[A-Z])")
 CLASS_NAMES = re.compile(r"(\w+ )?(class(es?)?|klasse|clase|category)( (id|index|idx|no|nr|number|code|label))?")
 BIRTH = re.compile(r"birth|\b(born|dob|bday|geb)\b|gebo[or]|geburt|naissance|nacimiento|nasci|urodz|рожд|出生")
 FAR_AHEAD = 71 * 365  # days since 1970
@@ -185,7 +187,7 @@ def choose_kind(name: str, counts: CellCounts, choice: Choice) -> Column:
     if reason := find_identifier(name, kind, counts):
         return replace(column, kind=LEFT_OUT, remark=reason)
     are_whole = kind == "number" and not _has_fractions(counts) and not counts.amounts.unit
-    if are_whole and is_code(name) and 2 < counts.distinct <= counts.rows / 2:
+    if are_whole and 2 < counts.distinct <= counts.rows / 2 and is_code(name):
         return replace(column, kind="category", remark="codes, by its name")
     return replace(column, kind=kind, remark=remark)
 
@@ -268,7 +270,7 @@ def find_identifier(name: str, kind: str, counts: CellCounts) -> str:
 
 def split_words(name: str) -> list[str]:
     """Return the words of a name in lower case, also those of PatientID."""
-    return re.findall(r"[^\W_]+|#", plain_name(re.sub(r"(?<=[a-z])(?=[A-Z])", " ", name)))
+    return WORD.findall(plain_name(HUMP.sub(" ", name)))
 
 
 def names_person(name: str) -> bool:

@@ -1,16 +1,18 @@
 """Find the columns that give the label away. A copy of the label is no input; other such columns are only named,
 because they may be good measurements.
 
-Legend: R rows, k some of them.
+Legend: R rows, k some of them, K columns of a block, P pairs of a value and a class.
 """
 
 from __future__ import annotations
 
+from itertools import compress
 from typing import NamedTuple
 
 import numpy as np
 import pandas as pd
 
+from decentralized.data.columns.column_blocks import rank_values, stack_columns
 from decentralized.data.columns.encoding import Values
 from decentralized.data.core.file_search import listed
 
@@ -43,26 +45,46 @@ class LabelMatch(NamedTuple):
         return self.is_close and self.rows >= FEWEST_ROWS and self.unusual >= FEWEST_UNUSUAL
 
 
-def match_classes(values_R: np.ndarray, class_R: np.ndarray) -> LabelMatch:
-    """Count how well the values of a column stand for one class each, and each class has one value."""
-    key_R, distinct = pd.factorize(pd.Series(values_R).mask(values_R == "") if values_R.dtype == object else values_R)
-    if len(distinct) >= len(pd.unique(class_R)):  # otherwise an empty cell may stand for a class
-        key_R, class_R = key_R[key_R >= 0], class_R[key_R >= 0]
-    rows = len(key_R)
-    if not rows:
-        return LabelMatch()
-    unusual = rows - int(np.bincount(class_R).max())
+def match_classes(values: Values, class_R: np.ndarray) -> dict[str, LabelMatch]:
+    """Count for each column how well its values stand for one class each, and each class has one value."""
+    matches = {}
+    for names, values_KR in stack_columns(values, _number_filled):
+        matches |= dict(zip(names, _match_block(values_KR, class_R), strict=True))
+    return matches
+
+
+def _number_filled(texts_R: np.ndarray) -> np.ndarray:
+    """Return a number for each category, and NaN where it is missing."""
+    code_R, texts_D = pd.factorize(texts_R)
+    return np.where((texts_D == "")[code_R], np.nan, code_R)
+
+
+def _match_block(values_KR: np.ndarray, class_R: np.ndarray) -> list[LabelMatch]:
+    """Return the result of :func:`match_classes` for each column of a block. The classes are numbered from 0."""
+    K, R = values_KR.shape
     class_count = int(class_R.max()) + 1
-    pairs, counts = np.unique((key_R + 1) * class_count + class_R, return_counts=True)
-    matched = min(_sum_largest(counts, side) for side in np.divmod(pairs, class_count))
-    return LabelMatch(rows, unusual, errors=rows - matched)
+    rank_KR = rank_values(values_KR)
+    is_missing_KR = np.isnan(values_KR)
+    distinct_K = rank_KR.max(1).astype(np.int64) + 1 - is_missing_KR.any(1)
+    is_used_KR = ~is_missing_KR | (distinct_K < class_count)[:, None]  # an empty cell may stand for a class
+
+    value_KR = np.arange(K)[:, None] * R + rank_KR  # numbers the values through all columns
+    pair_P, count_P = np.unique((value_KR * class_count + class_R)[is_used_KR], return_counts=True)
+    value_P, class_P = np.divmod(pair_P, class_count)
+    column_class_P = value_P // R * class_count + class_P
+    size_KC = np.bincount(column_class_P, count_P, K * class_count).reshape(K, class_count).astype(np.int64)
+    rows_K = size_KC.sum(1)
+    by_value_K = _sum_largest(count_P, value_P, (K, R))
+    by_class_K = _sum_largest(count_P, column_class_P, (K, class_count))
+    errors_K = rows_K - np.minimum(by_value_K, by_class_K)
+    return list(map(LabelMatch, rows_K.tolist(), (rows_K - size_KC.max(1)).tolist(), errors_K.tolist()))
 
 
-def _sum_largest(counts: np.ndarray, keys: np.ndarray) -> int:
-    """Return the sum of the largest count of each key."""
-    largest = np.zeros(keys.max() + 1, np.int64)
-    np.maximum.at(largest, keys, counts)
-    return int(largest.sum())
+def _sum_largest(count_P: np.ndarray, key_P: np.ndarray, shape: tuple[int, int]) -> np.ndarray:
+    """Return for each column [K] the sum of the largest count of each key. Keys are places in an array of a shape."""
+    largest = np.zeros(shape, np.int64)
+    np.maximum.at(largest.reshape(-1), key_P, count_P)
+    return largest.sum(1)
 
 
 def match_targets(values_R: np.ndarray, target_R: np.ndarray) -> LabelMatch:
@@ -95,15 +117,14 @@ def say_given_away(values: Values, label: str, labels_R: np.ndarray, is_value: b
     if len(rows) < FEWEST_ROWS:
         return []
     target_R = pd.Series(labels_R[rows]).rank().to_numpy() if is_value else pd.factorize(labels_R[rows])[0]
-    chance_error = _measure_neighbour_error(target_R, is_value)  # the rows are still in random order
+    chance_error = float(_measure_neighbour_error(target_R, is_value))  # the rows are still in random order
     if chance_error < LEAST_CHANCE_ERROR:
         return []
 
     leaking_names = []
-    for name, values_R in values.items():
-        key_R = pd.factorize(values_R[rows], sort=True, use_na_sentinel=False)[0]
-        if _predicts_target(key_R, target_R, chance_error, is_value):
-            leaking_names.append(name)
+    chosen_values = {name: values_R[rows] for name, values_R in values.items()}
+    for names, values_KR in stack_columns(chosen_values, lambda texts_R: pd.factorize(texts_R, sort=True)[0]):
+        leaking_names += compress(names, _predict_target(rank_values(values_KR), target_R, chance_error, is_value))
     if not leaking_names:
         return []
     verb = "tells" if len(leaking_names) == 1 else "each tell"
@@ -113,27 +134,24 @@ def say_given_away(values: Values, label: str, labels_R: np.ndarray, is_value: b
     ]
 
 
-def _predicts_target(key_R: np.ndarray, target_R: np.ndarray, chance_error: float, is_value: bool) -> bool:
-    """Return whether a column predicts the target: sorted by it, almost every row has the target of its neighbour."""
-    order_R = np.argsort(key_R, kind="stable")
-    sorted_error = _measure_neighbour_error(target_R[order_R], is_value)
+def _predict_target(rank_KR: np.ndarray, target_R: np.ndarray, chance_error: float, is_value: bool) -> np.ndarray:
+    """Return which columns [K] predict the target: sorted by one, almost every row has the target of its neighbour.
+    For classes it also suffices that values which occur several times have one class each."""
+    target_KR = target_R[np.argsort(rank_KR, kind="stable")]
+    sorted_error_K = _measure_neighbour_error(target_KR, is_value)
     if is_value:
-        return sorted_error <= GIVEN_AWAY * chance_error / 4  # squared errors get a stricter limit
-    return sorted_error <= GIVEN_AWAY * chance_error or decides_class(key_R, target_R, chance_error)
+        return sorted_error_K <= GIVEN_AWAY * chance_error / 4  # squared errors get a stricter limit
+    is_same_KR = np.diff(np.sort(rank_KR, kind="stable")) == 0
+    repeated_K = is_same_KR.mean(1)
+    errors_K = (is_same_KR & (np.diff(target_KR) != 0)).sum(1)
+    decides_class_K = (repeated_K >= 2 / 3) & (errors_K <= GIVEN_AWAY * chance_error * repeated_K)
+    return (sorted_error_K <= GIVEN_AWAY * chance_error) | decides_class_K
 
 
-def _measure_neighbour_error(target_R: np.ndarray, is_value: bool) -> float:
-    """Return the error of predicting each row's target by that of the row before it. For a regression, sum the squared
-    differences of ranks. For classes, count the changes of class beyond those that any order has."""
-    steps = np.diff(target_R)
+def _measure_neighbour_error(targets: np.ndarray, is_value: bool) -> np.ndarray:
+    """Return the error of predicting each row's target [..., R] by that of the row before it. For a regression, sum the
+    squared differences of ranks. For classes, count the changes of class beyond those that any order has."""
+    steps = np.diff(targets)
     if is_value:
-        return float(np.square(steps).sum())
-    return float(np.count_nonzero(steps) - target_R.max())
-
-
-def decides_class(key_R: np.ndarray, target_R: np.ndarray, chance: float) -> bool:
-    """Return whether values that occur several times have one class each."""
-    order_R = np.argsort(key_R, kind="stable")
-    is_same_key = np.diff(key_R[order_R]) == 0
-    errors = np.count_nonzero(np.diff(target_R[order_R])[is_same_key])
-    return bool(is_same_key.mean() >= 2 / 3 and errors <= GIVEN_AWAY * chance * is_same_key.mean())
+        return np.square(steps).sum(-1)
+    return (steps != 0).sum(-1) - targets.max()

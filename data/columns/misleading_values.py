@@ -22,6 +22,7 @@ from decentralized.data.tables.table_files import Table
 NINES = [10**digits - gap for digits in range(2, 11) for gap in (1, 2, 3, 0.1, 0.01)]
 SIZES = [*NINES, 77, 88, 777, 888, 7777, 8888, 999.25, 32767, 65535]
 CODES = np.array([*SIZES, *np.negative(SIZES), -1, -9, -100, -200, -1000, -32768], np.float32)
+CODE_SET = frozenset(CODES.tolist())
 REPEATED = 3  # rows
 VERY_FAR = 5  # spans of the other values
 FILLED = 0.9  # of an owner's rows; with more gaps, one value is a tick that tells its rows apart
@@ -30,6 +31,8 @@ FILLED = 0.9  # of an owner's rows; with more gaps, one value is a tick that tel
 def find_codes(values_R: np.ndarray) -> np.ndarray:
     """Return which values [R] are customary codes that lie far from the other values, or are the only negative ones."""
     rounded_R = values_R.astype(np.float32)  # as some files store -99.9
+    if not _may_have_codes(rounded_R):
+        return np.zeros(len(values_R), dtype=bool)
     is_customary_R = np.isin(rounded_R, CODES)
     others_D = np.unique(values_R[np.isfinite(values_R) & ~is_customary_R])
     if len(others_D) < 2:
@@ -44,6 +47,17 @@ def find_codes(values_R: np.ndarray) -> np.ndarray:
         if is_far or (has_other_sign and (count >= REPEATED or code <= -99)):
             codes.append(code)
     return np.isin(rounded_R, codes)
+
+
+def _may_have_codes(rounded_R: np.ndarray) -> bool:
+    """Return whether the least value is a negative code, or the largest one a code that no other value is close to."""
+    sorted_R = np.sort(rounded_R[np.isfinite(rounded_R)])
+    if not len(sorted_R):
+        return False
+    least, largest = float(sorted_R[0]), float(sorted_R[-1])
+    if least < 0 and least in CODE_SET:
+        return True
+    return largest in CODE_SET and CODE_SET.issuperset(sorted_R[sorted_R > 0.9 * largest].tolist())
 
 
 def add_missing_codes(column: Column, tables: Sequence[Table]) -> Column:

@@ -16,6 +16,8 @@ from decentralized.data.columns.guesses import FEWEST_PERSONS, split_words
 
 def fold_text(text: str) -> str:
     """Return a text in lower case and without accents."""
+    if text.isascii():
+        return text.lower()
     letters = unicodedata.normalize("NFKD", text.casefold())
     return unicodedata.normalize("NFC", "".join(letter for letter in letters if not unicodedata.combining(letter)))
 
@@ -62,6 +64,7 @@ CONTACT_HEADER = re.compile(rf"(?:{ANYBODY}|{NUMBER}{OF}?)?{CONTACT}{NUMBER}?")
 AGE_HEADER = re.compile(
     match_any("age alter edad eta idade leeftijd wiek возраст 年龄 年齢 나이 dob .*birth(?:date|day|year)? geburts.*")
 )
+DIGIT = re.compile(r"\d")
 # What a header with one of these words holds is no person, however often it repeats.
 ORDINARY_WORDS = frozenset(
     fold_text(
@@ -103,11 +106,10 @@ def is_headed_as_person(name: str, cells: Sequence[str], is_text: bool) -> bool:
         return True
     if len(cells) <= FEWEST_PERSONS:  # so few values say whether somebody is a patient, or has a telephone
         return False
-    have_digits = are_mostly(re.compile(r"\d").search, cells)
     if re.fullmatch(MAYBE_PERSON, header):
-        return have_digits or len(cells) > FEW
+        return are_mostly(DIGIT.search, cells) or len(cells) > FEW
     if CONTACT_HEADER.fullmatch(header):
-        return have_digits and (is_text or are_mostly(re.compile(r"\d{4}").search, cells))
+        return are_mostly(DIGIT.search, cells) and (is_text or are_mostly(re.compile(r"\d{4}").search, cells))
     if re.fullmatch(f"{NAME}|{STAFF}", header):
         return is_text
     return bool(re.fullmatch(PERSON, header) or NUMBER_HEADER.fullmatch(header))
@@ -160,11 +162,13 @@ COMMON_NAMES = frozenset(
 
 def are_mostly(test: Callable[[str], object], cells: Sequence[str], share: float = 0.5) -> bool:
     """Return whether more than this share of the cells pass a test."""
-    return sum(bool(test(cell)) for cell in cells) > share * len(cells)
+    return sum(map(bool, map(test, cells))) > share * len(cells)
 
 
 def is_spelled_as_person(name: str, cells: Sequence[str]) -> bool:
     """Return whether distinct cells are e-mail addresses, phone numbers, or names such as Anna Adler and patient 7."""
+    if not cells:
+        return False
     if are_mostly(EMAIL.search, cells, share=0.25):
         return True
     if is_ordinary_header(name):  # brands and hospitals are named after persons, and products have long numbers

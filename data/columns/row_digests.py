@@ -5,14 +5,16 @@ flags. So it is made of values instead of their spelling, and the order of the c
 user leaves out are included. Labels, owners and identifiers are not: they get corrected and renumbered. Neither are
 constant columns, which tell no rows apart.
 
-Legend: R rows, D distinct cells.
+Legend: R rows, D distinct cells, K columns of a block.
 """
 
 from __future__ import annotations
 
+import zlib
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from functools import cached_property
+from itertools import compress
 
 import numpy as np
 import pandas as pd
@@ -20,6 +22,7 @@ import torch
 
 from decentralized.data.columns import guesses
 from decentralized.data.columns.cell_counts import summarize_column
+from decentralized.data.columns.column_blocks import is_varying, stack_columns
 from decentralized.data.columns.description import FEATURES, LABELS, LEFT_OUT, Choice, Column
 from decentralized.data.columns.encoding import Values, read_values, spell_absent
 from decentralized.data.columns.row_sources import join_cells
@@ -42,16 +45,15 @@ class RowContent:
     @cached_property
     def varying(self) -> Values:
         """Return the values of the columns that are not constant."""
-        return {name: values_R for name, values_R in self.values.items() if len(pd.unique(values_R)) > 1}
+        return {name: values_R for name, values_R in self.values.items() if is_varying(values_R)}
 
     @cached_property
     def describing(self) -> Values:
         """Return the values of the varying columns that do more than name or count the rows."""
-        return {
-            name: values_R
-            for name, values_R in self.varying.items()
-            if self.columns[name].remark not in NAMING and not is_counter(values_R)
-        }
+        naming = {name for name, column in self.columns.items() if column.remark in NAMING}
+        for names, values_KR in stack_columns(self.varying):
+            naming.update(compress(names, find_counters(values_KR)))
+        return {name: values_R for name, values_R in self.varying.items() if name not in naming}
 
 
 def read_content(tables: Sequence[Table], columns: Sequence[Column], values: Values) -> RowContent:
@@ -72,17 +74,13 @@ def digest_rows(
 ) -> tuple[np.ndarray, np.ndarray]:
     """Return a different digest for each row of the tables, and one that equal rows share: int64 [R] each."""
     count = sum(len(table.cells) for table in tables)
-    content_R = np.zeros(count, np.int64)
-    identity_R = np.zeros(count, np.int64)
+    naming = {name: values_R for name, values_R in content.varying.items() if name not in content.describing}
+    content_R = sum_digests(content.describing, count)
+    identity_R = sum_digests(naming, count)
     label_R = np.zeros(count, np.int64)
-    for name, values_R in content.varying.items():
-        if name in content.describing:
-            content_R += digest_cells(name, values_R)
-        else:
-            identity_R += digest_cells(name, values_R)
     for column in columns:
         if column.kind in LABELS:
-            label_R += digest_cells("", read_as_categories(tables, column))
+            label_R += sum_digests({"": read_as_categories(tables, column)}, count)
 
     # Rows may be equal by chance. If these shared a digest, the test set would hold only unseen combinations.
     digest_R = content_R
@@ -101,10 +99,7 @@ def guess_again(tables: Sequence[Table], column: Column) -> Column:
     """Return a column that is left out as it would be read if the user had said nothing about it."""
     if column.remark in NAMING:
         return column
-    first, *others = (
-        summarize_column(table.cells[column.name], table.separator, table.types.get(column.name, ""))
-        for table in tables
-    )
+    first, *others = (summarize_column(table, column.name) for table in tables)
     try:
         return guesses.describe_columns({column.name: sum(others, first)}, {column.name: Choice()})[0][0]
     except UsageError:  # its dates can be read in two ways
@@ -123,36 +118,42 @@ def read_as_categories(tables: Sequence[Table], column: Column) -> np.ndarray:
     return np.asarray(read_categories(join_cells(tables, column), spell_absent(column)).to_numpy(), object)
 
 
-def is_counter(values_R: np.ndarray) -> bool:
-    """Return whether numbers count the rows, even after some rows were deleted, repeated or moved.
+def find_counters(values_KR: np.ndarray) -> np.ndarray:
+    """Return which columns [K] count the rows, even after some rows were deleted, repeated or moved.
 
-    Most of them differ, and most follow another one by 1. A few empty cells or outliers must not change the answer,
-    because that would change the digest of every row.
+    Most of their numbers differ, and most follow another one by 1. A few empty cells or outliers must not change the
+    answer, because that would change the digest of every row.
     """
-    if values_R.dtype == object:
-        return False
-    distinct_D = np.unique(values_R[np.isfinite(values_R)])
-    steps = np.count_nonzero(np.diff(distinct_D) == 1)
-    return bool(len(distinct_D) > 0.7 * len(values_R) and steps > 0.6 * len(distinct_D))
+    steps_KR = np.diff(np.sort(values_KR))  # NaN beside a missing value
+    distinct_K = (steps_KR > 0).sum(1) + 1
+    return (distinct_K > 0.7 * values_KR.shape[1]) & ((steps_KR == 1).sum(1) > 0.6 * distinct_K)
 
 
-def digest_cells(name: str, values_R: np.ndarray) -> np.ndarray:
-    """Return a digest of each value and the name of its column: int64 [R]. A missing value has 0."""
-    if values_R.dtype == object:
-        codes_R, texts_D = pd.factorize(values_R)
-        numbers_D = np.asarray(pd.to_numeric(texts_D, errors="coerce"), np.float64)  # as with --category_columns
-        digest_R = np.where(np.isnan(numbers_D), digest_texts(texts_D), digest_numbers(numbers_D))[codes_R]
-        is_missing_R = values_R == ""
-    else:
-        digest_R = digest_numbers(values_R)
-        is_missing_R = np.isnan(values_R)
-    return np.where(is_missing_R, 0, hash64(plain_name(name), torch.from_numpy(digest_R)).numpy())
+def sum_digests(values: Values, row_count: int) -> np.ndarray:
+    """Return for each row the sum of a digest of each value and the name of its column: int64 [R]. A missing value has
+    the digest 0."""
+    sum_R = np.zeros(row_count, np.int64)
+    for names, values_KR in stack_columns(values):
+        sum_R += np.where(np.isnan(values_KR), 0, _add_names(names, digest_numbers(values_KR))).sum(0)
+    for name, values_R in values.items():
+        if values_R.dtype == object:
+            codes_R, texts_D = pd.factorize(values_R)
+            numbers_D = np.asarray(pd.to_numeric(texts_D, errors="coerce"), np.float64)  # as with --category_columns
+            digest_D = np.where(np.isnan(numbers_D), digest_texts(texts_D), digest_numbers(numbers_D))
+            sum_R += np.where(texts_D == "", 0, _add_names([name], digest_D[None])[0])[codes_R]
+    return sum_R
+
+
+def _add_names(names: Sequence[str], digest_KR: np.ndarray) -> np.ndarray:
+    """Return digests [K, R] that also depend on the name of their column."""
+    name_K1 = torch.tensor([[zlib.crc32(plain_name(name).encode())] for name in names])
+    return hash64(name_K1, torch.from_numpy(digest_KR)).numpy()
 
 
 def digest_numbers(numbers_R: np.ndarray) -> np.ndarray:
     """Return the bits of numbers. Fractions are rounded to float32, because programs save different last digits."""
     with np.errstate(over="ignore", invalid="ignore"):
-        rounded_R = np.where(numbers_R % 1 == 0, numbers_R, numbers_R.astype(np.float32))
+        rounded_R = np.where(numbers_R == np.floor(numbers_R), numbers_R, numbers_R.astype(np.float32))
     return (rounded_R.astype(np.float64) + 0.0).view(np.int64)  # adding 0 turns -0 into 0
 
 

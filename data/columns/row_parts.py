@@ -162,8 +162,7 @@ def _match_labels(
     if task.kind == "regression":
         return {name: match_targets(content.values[name][row_n], labels_n) for name in names}
     if task.one_class:
-        class_n = pd.factorize(labels_n)[0]
-        return {name: match_classes(content.values[name][row_n], class_n) for name in names}
+        return match_classes({name: content.values[name][row_n] for name in names}, pd.factorize(labels_n)[0])
     return {}
 
 

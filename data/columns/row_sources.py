@@ -31,7 +31,7 @@ from decentralized.data.tables.headers import name_table
 from decentralized.data.tables.limits import check_cells, check_column_count
 from decentralized.data.tables.nested_cells import hold_cells, write_cell
 from decentralized.data.tables.nested_columns import unpack_vectors
-from decentralized.data.tables.notation import write_cells
+from decentralized.data.tables.notation import write_array, write_cells
 from decentralized.data.tables.table_files import Table
 from decentralized.data.tables.unread_files import is_data_table, say_unread
 from decentralized.utils.errors import UsageError
@@ -227,7 +227,8 @@ def _list_file_notes(table: Table) -> list[str]:
 
 def rename_columns(table: Table, names: Sequence[str]) -> Table:
     """Return a table whose columns are spelled as ``names``, where they differ in letter case or blanks alone."""
-    free = {table_files.plain_name(name): name for name in names if name not in table.cells}
+    present = set(table.cells.columns.tolist())
+    free = {table_files.plain_name(name): name for name in names if name not in present}
     known = set(names)
     unknown = {name: table_files.plain_name(name) for name in table.cells if name not in known}
     new = {name: free.pop(plain) for name, plain in unknown.items() if plain in free}
@@ -245,8 +246,14 @@ def select_columns(table: Table, names: Sequence[str]) -> Table:
 
 def join_cells(tables: Sequence[Table], column: Column) -> pd.Series:
     """Return the cells of a column in all tables."""
-    parts = [table.cells[column.name] for table in tables]
-    return pd.concat(map(write_cells, parts) if len({part.dtype for part in parts}) > 1 else parts, ignore_index=True)
+    cells_R = join_arrays(tables, column)
+    return pd.Series(cells_R, dtype=cells_R.dtype, name=column.name, copy=False)
+
+
+def join_arrays(tables: Sequence[Table], column: Column) -> np.ndarray:
+    """Return the cells of :func:`join_cells` as an array."""
+    parts = [table.arrays[column.name] for table in tables]
+    return np.concatenate(list(map(write_array, parts)) if len({part.dtype for part in parts}) > 1 else parts)
 
 
 def tabulate_frame(frame: pd.DataFrame, style: CellStyle = USUAL_STYLE) -> Table:

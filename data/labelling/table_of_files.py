@@ -114,9 +114,10 @@ def read_label_table(file: Path, stems: set[str], label_column: str | None = Non
             kept = [label_column] if label_column else [*request.label_names]
             kept += [*named.export.questions, *named.export.bookkeeping] if named.export else []
             table = replace(_put_names_on_top(unpack_cells(named, kept)), notes=table.notes)
+    cells = table.cells.copy()
     for k, column in table.cells.items():
-        table.cells[k] = restore_file_names(column, stems)
-    return table
+        cells[k] = restore_file_names(column, stems)
+    return replace(table, cells=cells)
 
 
 def join_exports(tables: dict[str, Table]) -> dict[str, Table]:

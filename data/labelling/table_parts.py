@@ -76,8 +76,8 @@ def find_table_parts(folder: Path, tables: Sequence[Table]) -> tuple[list[str], 
 
 def rename_part_cells(table: Table) -> tuple[Table, list[str]]:
     """Return a table whose column split has train, val and test in place of longer names, and a note."""
-    for name, column in table.cells.items():
-        if plain_name(name) in PART_COLUMNS and column.dtype.kind == "O":
+    for name in table.cells.columns.tolist():
+        if plain_name(name) in PART_COLUMNS and (column := table.cells[name]).dtype.kind == "O":
             parts = name_all_parts(set(column) - {""})
             if notes := say_parts(parts):
                 cells = table.cells.assign(**{name: column.map(parts | {"": ""}).astype(object)})
@@ -87,7 +87,7 @@ def rename_part_cells(table: Table) -> tuple[Table, list[str]]:
 
 def list_row_parts(table: Table, part: str) -> np.ndarray:
     """Return train, val or test for each row [R] of a table of this ``part``."""
-    columns = (column for name, column in table.cells.items() if plain_name(name) in PART_COLUMNS)
+    columns = (table.cells[name] for name in table.cells.columns.tolist() if plain_name(name) in PART_COLUMNS)
     for column in () if part else columns:
         parts = {cell: PARTS.get(str(cell).lower() or "train") for cell in pd.unique(column)}
         if None not in parts.values():

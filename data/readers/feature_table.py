@@ -35,7 +35,7 @@ from decentralized.data.columns.row_parts import (
     leave_out_label_copies,
     leave_out_persons,
 )
-from decentralized.data.columns.row_sources import Source, join_cells, prepare_sources, read_sources, rename_columns
+from decentralized.data.columns.row_sources import Source, join_arrays, prepare_sources, read_sources, rename_columns
 from decentralized.data.columns.targets import keep_na_class, read_labels
 from decentralized.data.core.arrays import Arrays, ReadOptions
 from decentralized.data.core.file_search import displayable, listed
@@ -208,7 +208,7 @@ def _tabulate_columns(
     if label_columns[0].kind == "value":  # the example of a regression target shows how it was read
         label = ", ".join(column.name for column in label_columns)
         values[label], _ = read_labels(tables, label_columns)
-    return tuple(tabulate_column(column, join_cells(tables, column), values.get(column.name)) for column in columns)
+    return tuple(tabulate_column(column, join_arrays(tables, column), values.get(column.name)) for column in columns)
 
 
 def _split_samples(
@@ -403,11 +403,12 @@ def _add_needed_folder_columns(table: Table, file: Path, needed_names: Sequence[
 
 def _count_empty_rows(raw_table: Table, named_table: Table) -> int:
     """Count the lines that were skipped between the rows of a file. Return 0 if cells span several lines."""
-    has_line_breaks = any("\n" in "".join(named_table.cells[name]) for name in named_table.cells)
-    if has_line_breaks or not len(raw_table.line_R):
+    if not len(raw_table.line_R):
         return 0
-    line_count = int(np.ptp(raw_table.line_R)) + 1
-    return line_count - len(raw_table.line_R)
+    skipped_count = int(np.ptp(raw_table.line_R)) + 1 - len(raw_table.line_R)
+    if skipped_count and any("\n" in "".join(cells_R) for cells_R in named_table.arrays.values()):
+        return 0
+    return skipped_count
 
 
 def list_unnamed(reading: Mapping[str, Any], count: int) -> list[str]:

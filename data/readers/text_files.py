@@ -12,6 +12,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 import numpy as np
+import numpy as np
 import pandas as pd
 
 from decentralized.data.annotations.label_copies import fill_labels
@@ -43,6 +44,7 @@ from decentralized.data.readers.saved_texts import is_saved_dataset, read_saved_
 from decentralized.data.tables.cell_style import USUAL_STYLE, CellStyle
 from decentralized.data.tables.earlier_runs import leave_out_runs
 from decentralized.data.tables.folder_columns import add_folder_columns, read_folder_columns
+from decentralized.data.tables.cell_values import are_plain
 from decentralized.data.tables.headers import name_table
 from decentralized.data.tables.nested_columns import BINARY, NESTED, join_texts, unpack_cells
 from decentralized.data.tables.notation import read_categories
@@ -374,9 +376,10 @@ def _leave_out_unlabelled(found: Found) -> None:
     found.skipped += say_skipped(without, "without a label", "texts without a label")
 
 
-def is_in_words(column: pd.Series) -> bool:
+def is_in_words(column: pd.Series | np.ndarray) -> bool:
     """Return whether most cells are texts."""
-    return sum(len(cell.split(None, WORDS)) >= WORDS for cell in column.tolist()) > len(column) / 2
+    cells = column.tolist()
+    return not are_plain(cells) and sum(len(cell.split(None, WORDS)) >= WORDS for cell in cells) > len(cells) / 2
 
 
 def _find_text_column(table: Table, asked: str | None) -> str | None:

@@ -18,6 +18,8 @@ from dataclasses import dataclass
 import numpy as np
 import pandas as pd
 
+Cells = pd.Series | np.ndarray  # of one column
+
 MISSING = frozenset(
     "|na|nan|n/a|n.a.|#n/a|#na|#nv|null|#null!|none|nil|missing|-|--|---|–|—|?|.|..|...|#value!|#ref!|#div/0!|#num!"
     "|#name?|k.a.|n.d.|nd".split("|")
@@ -40,7 +42,7 @@ DECIMALS = {
     ".": re.compile(DECIMAL.format(m=r"\.", o=","), re.IGNORECASE),
     ",": re.compile(DECIMAL.format(m=",", o=r"\."), re.IGNORECASE),
 }
-PLAIN = re.compile(r"[\d.eE+-]*", re.ASCII)
+PLAIN = b"0123456789.eE+-"  # the characters of numbers as Python writes them
 BLANKS = re.compile("(?<=\\d)[ \u00a0\u202f](?=\\d{3}(?!\\d))")
 EITHER = re.compile(r"[+-]?[1-9]\d{0,2}([.,])\d{3}")
 
@@ -83,11 +85,17 @@ def numbers(column: pd.Series, mark: str = ".") -> np.ndarray:
     return np.where(np.abs(values_R) > LARGEST, np.inf, values_R)
 
 
-def read_plain_numbers(column: pd.Series) -> np.ndarray | None:
+def are_plain(texts: Iterable[str]) -> bool:
+    """Return whether cells have only the characters of plain numbers, which answers most questions about them."""
+    joined = "".join(texts)
+    return joined.isascii() and not joined.encode().translate(None, PLAIN)
+
+
+def read_plain_numbers(column: Cells) -> np.ndarray | None:
     """Return the values [R] of cells that Python reads as numbers, or None where one is something else: most columns
     are plain, and pandas needs ten times as long."""
     texts = column.tolist()
-    if not texts or not PLAIN.fullmatch("".join(texts)):
+    if not texts or not are_plain(texts):
         return None
     try:
         values_R = np.fromiter(map(float, texts), np.float64, len(texts))

@@ -87,7 +87,7 @@ def judge_once(question: str, names: Sequence[object], below: pd.DataFrame, judg
 
 def read_names(cells: pd.DataFrame, row: int) -> list[str]:
     """Return the cells of a row as names."""
-    return [one_line(cell) for cell in cells.iloc[row]]
+    return [one_line(cell) for cell in cells.iloc[row].tolist()]
 
 
 def names_index(third: Sequence[str], titles: Sequence[str], subtitles: Sequence[str]) -> bool:
@@ -131,7 +131,12 @@ def are_header_rows(
     filled = [k for k, subtitle in enumerate(subtitles) if subtitle.lower() not in NO_NUMBER][:SAMPLE]
 
     def judge_cells() -> list[int]:
-        return [judge_cell(subtitles[k], titles[k], body.iloc[:, k], is_spanned=k in spanned) for k in filled]
+        signs: list[int] = []
+        for k in filled:
+            if 10 * signs.count(LIKE_DATA) > len(filled):  # the row is data, whatever its other cells are
+                break
+            signs.append(judge_cell(subtitles[k], titles[k], body.iloc[:, k], is_spanned=k in spanned))
+        return signs
 
     signs = judge_once("subtitles", [titles, subtitles], body, judge_cells)
     name_count = sum(sign > IN_DOUBT for sign in signs)

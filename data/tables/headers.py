@@ -6,15 +6,17 @@ Legend: R rows, K columns.
 from __future__ import annotations
 
 import re
+from collections import Counter
 from collections.abc import Collection, Sequence
 from dataclasses import replace
+from itertools import compress
 
 import numpy as np
 import pandas as pd
 
 from decentralized.data.tables.cell_values import times
 from decentralized.data.tables.header_rows import MOSTLY, Header, join_header_rows, judge_once, read_names
-from decentralized.data.tables.notation import NO_NUMBER, parse_amounts
+from decentralized.data.tables.notation import NO_NUMBER, find_missing, parse_amounts
 from decentralized.data.tables.separated_text import SAMPLE
 from decentralized.data.tables.table_files import Table, one_line, plain_name, shortened
 from decentralized.utils.errors import UsageError
@@ -72,7 +74,7 @@ def _make_up_names(table: Table, known: Sequence[str]) -> list[str]:
 
 def _check_unique_names(table: Table, names: Sequence[str], has_several_rows: bool) -> None:
     """Raise UsageError if two columns have the same name."""
-    duplicates = [name for name, count in pd.Series(names).value_counts().items() if name and count > 1]
+    duplicates = [name for name, count in Counter(names).most_common() if name and count > 1]
     if duplicates:
         remark = ", whose header has several rows" if has_several_rows else ""
         raise UsageError(f"{table.file}{remark}: the column {duplicates[0]!r} is duplicated: rename or delete one")
@@ -120,7 +122,7 @@ def find_header(upper: pd.DataFrame, wanted: Collection[str] = ()) -> tuple[int,
 
     ``upper`` holds the first rows of a file. A row with one of the ``wanted`` names is preferred. Otherwise the table
     begins with the first row that fills the columns which most rows fill."""
-    is_filled_RK = (upper != "").to_numpy()
+    is_filled_RK = upper.to_numpy() != ""
     share_R = _measure_filled_shares(is_filled_RK)
     first_full = int(share_R.argmax())
     if share_R[first_full] < 1:  # rows have gaps in different columns
@@ -173,8 +175,11 @@ def _looks_like_names(row: pd.Series, below: pd.DataFrame) -> bool:
     if _is_axis(numbers_K, below):
         return True
     votes = 0
-    for k, cell in enumerate(row.tolist()[:SAMPLE]):
-        votes += _vote_on_name(cell, is_number=np.isfinite(numbers_K[k]), column=below.iloc[:, k])
+    cells, below_RK = row.tolist()[:SAMPLE], below.to_numpy()
+    for k, cell in enumerate(cells):
+        if abs(votes) > 2 * (len(cells) - k):  # the other columns cannot outvote these
+            break
+        votes += _vote_on_name(cell, is_number=np.isfinite(numbers_K[k]), column_R=below_RK[:, k])
     return votes >= 0
 
 
@@ -193,9 +198,9 @@ def _is_axis(numbers_K: np.ndarray, below: pd.DataFrame) -> bool:
     return len(axis) >= 10 and bool(is_monotonic) and not _has_steps(below.iloc[:3])
 
 
-def _vote_on_name(cell: str, is_number: bool, column: pd.Series) -> int:
+def _vote_on_name(cell: str, is_number: bool, column_R: np.ndarray) -> int:
     """Return a vote from 2, if a cell looks like the name of the column below it, to -2, if it looks like its data."""
-    values = column[[value.lower() not in NO_NUMBER for value in column.tolist()]]
+    values = column_R[~find_missing(column_R.tolist())]
     if cell.lower() in NO_NUMBER or not len(values):
         return 0
     is_numeric_column = np.isfinite(parse_amounts(values).by_mark["."]).mean() >= MOSTLY
@@ -203,8 +208,8 @@ def _vote_on_name(cell: str, is_number: bool, column: pd.Series) -> int:
         return -2 if is_number else 2
     if cell in set(values) or _is_date(cell):
         return -2
-    has_categories = 2 * values.nunique() <= len(values)
-    if has_categories or times(values.iloc[:3]).known().all():
+    has_categories = 2 * len(set(values)) <= len(values)
+    if has_categories or times(pd.Series(values[:3], dtype=object)).known().all():
         return 1  # only a weak sign: it may be a rare category
     return 0  # where all cells differ, as texts do, one more says nothing
 
@@ -252,21 +257,23 @@ def leave_out_summaries(table: Table, is_new: bool = False) -> Table:
 
 def _list_numeric(cells: pd.DataFrame) -> list[str]:
     names = list(cells.columns[:SAMPLE])
-    upper = cells.iloc[:SAMPLE]
-    return judge_once("numeric columns", names, upper, lambda: [name for name in names if _is_numeric(upper[name])])
+    upper = cells.iloc[:SAMPLE, :SAMPLE]
+    return judge_once("numeric columns", names, upper, lambda: list(compress(names, map(_is_numeric, upper.to_numpy().T))))
 
 
-def _is_numeric(column: pd.Series) -> bool:
-    values = parse_amounts(column.iloc[1:SAMPLE]).by_mark["."]
+def _is_numeric(column_R: np.ndarray) -> bool:
+    values = parse_amounts(column_R[1:]).by_mark["."]
     return bool(np.isfinite(values).any() and np.isinf(values).sum() <= max(1, (1 - MOSTLY) * len(values)))
 
 
 def _has_units(cells: pd.DataFrame, numeric: Sequence[str], is_new: bool) -> bool:
     """Return whether the first row has words, and no number, above columns of numbers."""
     first = parse_amounts(cells.iloc[0][list(numeric)].astype(object)).by_mark["."] if numeric else np.zeros(0)
+    if np.isfinite(first).any() or not np.isinf(first).any():
+        return False
     others = [name for name in cells if name not in numeric and cells[name].iloc[0].lower() not in NO_NUMBER]
     is_like_data = any(is_new or (cells[name].iloc[1:SAMPLE] == cells[name].iloc[0]).any() for name in others)
-    return np.isinf(first).sum() >= 1 + bool(others) and not np.isfinite(first).any() and not is_like_data
+    return np.isinf(first).sum() >= 1 + bool(others) and not is_like_data
 
 
 def _find_footnotes(cells: pd.DataFrame, numeric: Sequence[str]) -> list[int]:
@@ -294,7 +301,7 @@ def find_totals(cells: pd.DataFrame, numeric: Sequence[str], is_new: bool = Fals
     if not named_rows and not any(_ends_with_largest(cells[name]) for name in summed_names):
         return []  # a sum is the largest number of its column, as a rule
     values_RK = np.stack([_read_summands(cells[name]) for name in summed_names], 1)
-    text_names = [name for name in cells if name not in numeric]
+    text_names = cells.columns.difference(numeric, sort=False).tolist()
 
     totals: list[int] = []
     # A real total has nothing to put into further columns of text, so there the word needs an empty cell beside it.
@@ -361,8 +368,8 @@ def _ends_with_unnamed_total(
 def _find_named_totals(cells: pd.DataFrame) -> dict[int, bool]:
     """Return the places of rows with a word such as Total, and whether that stands nowhere else in its column."""
     R, named = len(cells), dict[int, bool]()
-    upper = cells.iloc[-LAST:, :SAMPLE]
-    at_end = [name for name in upper if any(map(TOTAL.fullmatch, upper[name]))]
+    last_cells = zip(cells.columns[:SAMPLE], cells.iloc[-LAST:, :SAMPLE].to_numpy().T, strict=True)
+    at_end = [name for name, cells_R in last_cells if any(map(TOTAL.fullmatch, cells_R))]
     for name in dict.fromkeys([*cells.columns[:3], *at_end]):
         if parse_amounts(cells[name].iloc[-SAMPLE:]).counts.units.total() == min(R, SAMPLE):
             continue

@@ -8,7 +8,7 @@ from collections.abc import Collection
 
 import numpy as np
 
-from decentralized.data.tables.cell_values import PLAIN
+from decentralized.data.tables.cell_values import are_plain
 from decentralized.data.tables.notation import CURRENCY, MULTIPLIED, split_amount
 
 TEMPERATURE = re.compile(r"(?<![a-z])temp|kelvin|^t(?:[\W_]|$)", re.IGNORECASE)
@@ -16,8 +16,7 @@ TEMPERATURE = re.compile(r"(?<![a-z])temp|kelvin|^t(?:[\W_]|$)", re.IGNORECASE)
 
 def has_multipliers(name: str, cells: Collection[str]) -> bool:
     """Return whether the distinct cells of a column abbreviate thousands, millions or billions."""
-    has_letters = not PLAIN.fullmatch("".join(cells))  # the quick answer for most columns
-    if not has_letters or TEMPERATURE.search(name) or not any(map(MULTIPLIED.search, cells)):
+    if are_plain(cells) or TEMPERATURE.search(name) or not any(map(MULTIPLIED.search, cells)):
         return False
     sizes = defaultdict(list)  # the numbers before each multiplier, and under 1 those without any
     unit_count = 0

@@ -21,7 +21,7 @@ import numpy as np
 import pandas as pd
 
 from decentralized.data.core.held_files import HeldFile
-from decentralized.data.tables.cell_values import MISSING
+from decentralized.data.tables.cell_values import MISSING, Cells, are_plain
 
 HALVES = re.compile("[\ud800-\udfff]")  # of letters that programs cut in two, such as emojis: no text can hold them
 PRINTED = re.compile(r"""\[.*\]|\{.*\}|b'.*'|b".*"|\('.*',?\)|(?:tensor|array)\((?P<list>\[.*\])[^\]]*\)""", re.DOTALL)
@@ -163,11 +163,14 @@ def _parse(text: str) -> Any:
         return ast.literal_eval(text)
 
 
-def has_nested_cells(column: pd.Series) -> bool:
+def has_nested_cells(column: Cells) -> bool:
     """Return whether most of the first filled cells of a column hold or spell nested values."""
     if column.dtype.kind != "O":
         return False
-    cells = list(islice((cell for cell in column.to_numpy() if cell and cell.lower() not in MISSING), FEW_CELLS))
+    first_cells = np.asarray(column)[:FEW_CELLS].tolist()
+    if are_plain(first_cells) and 2 * sum(map(MISSING.__contains__, first_cells)) <= len(first_cells):
+        return False
+    cells = list(islice((cell for cell in np.asarray(column) if cell and cell.lower() not in MISSING), FEW_CELLS))
     nested_count = sum(isinstance(cell, HeldFile) or read_cell(cell) is not cell for cell in cells)
     return 2 * nested_count > len(cells)
 

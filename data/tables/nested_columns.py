@@ -38,7 +38,7 @@ def unpack_cells(table: Table, kept: Collection[str] = ()) -> Table:
     """Return a table in which each key of an object is a column, and a list of one value is that value. The columns
     that are named in ``kept`` stay as they are, also after they come out of an object."""
     kept = set(map(plain_name, kept))
-    if not any(plain_name(name) not in kept and has_nested_cells(cells) for name, cells in table.cells.items()):
+    if not any(has_nested_cells(cells) and plain_name(name) not in kept for name, cells in table.arrays.items()):
         return table
     columns, types = {}, dict(table.types)
     taken = set(map(plain_name, table.cells))

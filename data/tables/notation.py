@@ -3,7 +3,7 @@
 A cell that can be read in one way only is read so. The notation of its column decides the others: whether 3.570 is a
 fraction, and whether 03/04/21 is in March. Other columns have a say only where a column's own cells leave a doubt.
 
-A column is a Series of trimmed texts, or of floats where a DataFrame declares numbers.
+A column has trimmed texts, or floats where a DataFrame declares numbers.
 
 Legend: R rows, D distinct cells.
 """
@@ -15,6 +15,7 @@ import unicodedata
 from collections import Counter
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field, replace
+from functools import partial
 from typing import NamedTuple
 
 import numpy as np
@@ -26,6 +27,8 @@ from decentralized.data.tables.cell_values import (
     LARGEST,
     MISSING,
     ORDERS,
+    Cells,
+    are_plain,
     numbers,
     read_plain_numbers,
     times,
@@ -85,6 +88,8 @@ class NumberCounts:
     @property
     def unit(self) -> str:
         """Return the commonest unit, where most numbers have one or it is a currency."""
+        if not any(self.units):
+            return ""
         named = Counter({unit: count for unit, count in self.units.items() if unit})
         unit = max(sorted(named), key=named.__getitem__, default="")
         return unit if named.total() >= self.units[""] or re.fullmatch(CURRENCY, unit) else ""
@@ -93,6 +98,8 @@ class NumberCounts:
     def proven(self) -> str:
         """Return the decimal mark that most telling cells have; '' where there are none, or where a few would turn many
         fractions into thousands."""
+        if not self.proofs:
+            return ""
         mark = max(".,", key=self.proofs.__getitem__)
         return mark if 10 * self.proofs[mark] > self.doubts[OTHER[mark]] else ""
 
@@ -127,8 +134,14 @@ class SplitAmount(NamedTuple):
 NO_AMOUNT = SplitAmount("x")
 
 
+def find_missing(texts: list[str]) -> np.ndarray:
+    """Return which cells are empty, or a word such as NA."""
+    keys = texts if are_plain(texts) else map(str.lower, texts)
+    return np.fromiter(map(NO_NUMBER.__contains__, keys), bool, len(texts))
+
+
 def parse_amounts(
-    column: pd.Series, separator: str = "", is_declared: bool = False, has_multipliers: bool = False
+    column: Cells, separator: str = "", is_declared: bool = False, has_multipliers: bool = False
 ) -> Amounts:
     """Read a column as numbers, which may have a unit, a currency, brackets for a minus, or a bound (<0.5 is 0.5).
 
@@ -136,7 +149,7 @@ def parse_amounts(
     their points are decimal points. ``has_multipliers`` says that 1.2K is 1200. The cheapest way that fits the column
     is taken."""
     if column.dtype.kind != "O":
-        values_R = column.to_numpy(np.float64)
+        values_R = np.asarray(column, np.float64)
         return _collect_plain(np.where(np.abs(values_R) > LARGEST, np.inf, values_R), [], separator)
 
     plain_R = read_plain_numbers(column)
@@ -144,10 +157,10 @@ def parse_amounts(
         return _collect_plain(plain_R, [] if is_declared else column.tolist(), separator)
 
     # Try again without the missing cells.
-    codes_R, texts_D = pd.factorize(column.to_numpy())
-    is_known_D = np.array([text.lower() not in NO_NUMBER for text in texts_D], dtype=bool)
+    codes_R, texts_D = pd.factorize(np.asarray(column))
+    is_known_D = ~find_missing(texts_D.tolist())
     filled_D = np.where(is_known_D, texts_D, "0")
-    plain_D = read_plain_numbers(pd.Series(filled_D, dtype=object))
+    plain_D = read_plain_numbers(filled_D)
     if plain_D is not None:
         texts = [] if is_declared else filled_D[codes_R].tolist()
         return _collect_plain(np.where(is_known_D, plain_D, np.nan)[codes_R], texts, separator)
@@ -204,15 +217,17 @@ def _sum_by_key(keys: np.ndarray, counts: np.ndarray) -> Counter[str]:
 
 def _collect_plain(values_R: np.ndarray, texts: list[str], separator: str) -> Amounts:
     """Return numbers that are written as Python writes them, where 2.345 may still be thousands."""
-    known, joined = int(np.isfinite(values_R).sum()), "\n".join(texts)
-    counts = NumberCounts(units=Counter({"": known}), separated=known * (separator == ","))
+    known = int(np.count_nonzero(np.isfinite(values_R)))
+    count = partial(NumberCounts, units=Counter({"": known}), separated=known * (separator == ","))
+    joined = "\n".join(texts)
+    if "." not in joined:
+        short = int(np.count_nonzero(np.abs(values_R) < 1000)) if texts else 0
+        return Amounts(dict.fromkeys(".,", values_R), None, count(short=short))
     if PROOF.search(joined):
-        return Amounts(dict.fromkeys(".,", values_R), None, replace(counts, proofs=Counter({".": known})))
-    is_doubt_R = np.array(["." in text for text in texts]) if "." in joined else np.zeros(len(values_R), dtype=bool)
-    counts = replace(counts, short=int((~is_doubt_R & (np.abs(values_R) < 1000)).sum()) if texts else 0)
-    if not is_doubt_R.any():
-        return Amounts(dict.fromkeys(".,", values_R), None, counts)
-    counts = replace(counts, doubts=Counter({".": int(is_doubt_R.sum())}), doubt=texts[int(is_doubt_R.argmax())])
+        return Amounts(dict.fromkeys(".,", values_R), None, count(proofs=Counter({".": known})))
+    is_doubt_R = np.array(["." in text for text in texts])
+    short = int(np.count_nonzero(~is_doubt_R & (np.abs(values_R) < 1000)))
+    counts = count(short=short, doubts=Counter({".": int(is_doubt_R.sum())}), doubt=texts[int(is_doubt_R.argmax())])
     return Amounts({".": values_R, ",": np.where(is_doubt_R, (1000 * values_R).round(), values_R)}, None, counts)
 
 
@@ -388,13 +403,22 @@ def write_cells(column: pd.Series) -> pd.Series:
     """Return the cells as texts, those of declared numbers too."""
     if column.dtype.kind == "O":
         return column
-    codes_R, values_D = pd.factorize(column.to_numpy(), use_na_sentinel=False)
+    return pd.Series(write_array(column.to_numpy()), index=column.index, dtype=object, name=column.name)
+
+
+def write_array(cells_R: np.ndarray) -> np.ndarray:
+    """Return the texts of :func:`write_cells` for an array."""
+    if cells_R.dtype.kind == "O":
+        return cells_R
+    codes_R, values_D = pd.factorize(cells_R, use_na_sentinel=False)
     texts = ["" if value != value else str(value).removesuffix(".0") for value in values_D]
-    return pd.Series(np.array(texts, dtype=object)[codes_R], index=column.index, dtype=object, name=column.name)
+    return np.array(texts, dtype=object)[codes_R]
 
 
 def spell_value(text: str) -> str:
     """Return a label as it is compared: 1.0 is 1, 0,50 is 0.5, and a letter is the same however it is stored."""
+    if text.isascii() and text.isdigit() and text[0] != "0":  # the commonest cells need no change
+        return text
     text = PROTECTED.sub("", " ".join(unicodedata.normalize("NFC", text).split()))
     if found := WHOLE.fullmatch(text):
         return str(int(found[1]))

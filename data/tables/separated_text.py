@@ -136,23 +136,41 @@ def _count_widths(text: str, separator: str) -> float:
 def split_cells(file: Path, text: str, separator: str) -> tuple[pd.DataFrame, np.ndarray]:
     """Return all cells, and the line in which each row begins."""
     width = _width(file, text, separator)
-    try:
-        cells = pd.read_csv(
-            io.StringIO(text), sep=separator, header=None, names=list(range(width)), index_col=False, dtype=object,
-            keep_default_na=False, na_filter=False, skip_blank_lines=False, skipinitialspace=True,
-        )  # fmt: skip
-    except pd.errors.EmptyDataError:
-        cells = pd.DataFrame(columns=range(width), dtype=object)
-    except (pd.errors.ParserError, ValueError) as error:
-        raise _no_table(file, error) from error
+    if width > FEW_COLUMNS and '"' not in text and separator != " ":
+        cells_KR = _split_lines(text, separator, width).T
+    else:
+        cells_KR = _parse_lines(file, text, separator, width).T  # column by column, as pandas holds them
     strip = _strip if PLAIN_QUOTE in text else str.strip
-    plain_RK = np.array(list(map(strip, cells.to_numpy().ravel().tolist())), dtype=object).reshape(cells.shape)
-    cells = pd.DataFrame(plain_RK, columns=cells.columns, dtype=object)
+    plain_KR = np.fromiter(map(strip, cells_KR.flat), object, cells_KR.size).reshape(cells_KR.shape)
+    cells = pd.DataFrame(plain_KR.T, dtype=object, copy=False)
     line_R = np.arange(1, len(cells) + 1)
     if '"' in text and len(cells) < text.count("\n") + (not text.endswith("\n")):  # cells in quotes hold line breaks
         breaks_R = sum(column.map(lambda cell: cell.count("\n")).to_numpy() for _, column in cells.items())
         line_R += np.cumsum(breaks_R) - breaks_R
     return cells, line_R
+
+
+def _parse_lines(file: Path, text: str, separator: str, width: int) -> np.ndarray:
+    """Return the cells [R, K] by the rules of CSV."""
+    try:
+        return pd.read_csv(
+            io.StringIO(text), sep=separator, header=None, names=list(range(width)), index_col=False, dtype=object,
+            keep_default_na=False, na_filter=False, skip_blank_lines=False, skipinitialspace=True,
+        ).to_numpy()  # fmt: skip
+    except pd.errors.EmptyDataError:
+        return np.empty((0, width), dtype=object)
+    except (pd.errors.ParserError, ValueError) as error:
+        raise _no_table(file, error) from error
+
+
+def _split_lines(text: str, separator: str, width: int) -> np.ndarray:
+    """Return the cells [R, K] of a text without quotation marks. Pandas is slow to set up many columns of texts."""
+    cells_RK = np.full((text.count("\n") + (not text.endswith("\n")), width), "", dtype=object)
+    for row, line in enumerate(_iterate_lines(text.removeprefix("\ufeff"))):
+        cells = line.split(separator)
+        shared: dict[str, str] = {}  # equal cells take memory once
+        cells_RK[row, : len(cells)] = list(map(shared.setdefault, cells, cells))
+    return cells_RK
 
 
 def _strip(cell: str) -> str:

@@ -23,7 +23,7 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
 from decimal import Decimal
-from functools import partial
+from functools import cached_property, partial
 from numbers import Real
 from pathlib import Path
 from typing import Any
@@ -96,6 +96,19 @@ class Table:
     types: Mapping[str, str] = field(default_factory=dict)
     is_number_RK: np.ndarray | None = None
     export: ExportRoles | None = None
+
+    @cached_property
+    def arrays(self) -> dict[Any, np.ndarray]:
+        """Return the cells [R] of each column, which nobody may change. In a wide table, asking pandas for a column
+        takes longer than reading its cells."""
+        if all(dtype.kind == "O" for dtype in self.cells.dtypes.unique()):
+            return dict(zip(self.cells.columns.tolist(), self.cells.to_numpy().T, strict=True))
+        return {name: column.to_numpy() for name, column in self.cells.items()}
+
+    @cached_property
+    def parsed(self) -> dict[Any, Any]:
+        """Return the place in which readers keep the columns that they have parsed."""
+        return {}
 
     def where(self, row: int) -> str:
         """A row in words."""
@@ -173,7 +186,7 @@ def one_line(text: str) -> str:
 
 def plain_name(name: str) -> str:
     """The name of a column as names are compared."""
-    return " ".join(re.sub(r"[\s_-]+", " ", unicodedata.normalize("NFC", name)).split()).casefold()
+    return " ".join(unicodedata.normalize("NFC", name).replace("_", " ").replace("-", " ").split()).casefold()
 
 
 def is_table(file: Path) -> bool:
@@ -247,9 +260,10 @@ def _read_cells(file: Path, whole: bool, style: CellStyle, beginning: bool) -> T
 
 def _trimmed(table: Table, wanted_R: np.ndarray | None = None) -> Table:
     """Without rows and columns that are empty."""
-    filled = (table.cells != "").to_numpy()
+    filled = table.cells.to_numpy(dtype=object).astype(bool)
     kept_R = filled.any(1) if wanted_R is None else filled.any(1) & wanted_R
-    cells = table.cells.loc[kept_R, filled.any(0)].reset_index(drop=True)
+    cells = table.cells if kept_R.all() else table.cells.loc[kept_R].reset_index(drop=True)
+    cells = cells.loc[:, filled.any(0)]
     width_R = None if table.width_R is None else table.width_R[kept_R]
     cells = cells.set_axis(range(cells.shape[1]), axis=1)
     is_number_RK = None if table.is_number_RK is None else table.is_number_RK[kept_R][:, filled.any(0)]

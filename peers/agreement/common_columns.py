@@ -24,7 +24,7 @@ from decentralized.data.columns.misleading_values import is_constant
 from decentralized.data.columns.persons import PERSON
 from decentralized.data.columns.quantiles import search_scale
 from decentralized.data.columns.row_parts import leave_out_label_copies
-from decentralized.data.columns.row_sources import join_cells
+from decentralized.data.columns.row_sources import join_arrays
 from decentralized.data.core.arrays import Arrays
 from decentralized.data.core.file_search import listed
 from decentralized.data.readers.feature_table import say_leaks, say_left_out
@@ -319,7 +319,7 @@ def encode_own_table(
         test_inputs_m=inputs_R1F[table.row_m],
         notes=(*arrays.notes, *notes),
         reading=reading,
-        description=tuple(tabulate_column(one, join_cells(table.tables, one), None) for one in described),
+        description=tuple(tabulate_column(one, join_arrays(table.tables, one), None) for one in described),
     )
 
 

@@ -31,10 +31,10 @@ def print_predictions(model: TrainedModel, arguments: argparse.Namespace) -> int
         for note in notes:
             print(f"{displayable(file)}: {note}", file=sys.stderr)
         predicted = predict_columns(model, inputs_RF, arguments.top)
-        cells = table.cells.drop(columns=list(predicted), errors="ignore")  # of an earlier prediction
-        writer.writerow(map(protect_cell, [*cells, *predicted]))
-        rows = zip(cells.itertuples(index=False, name=None), *predicted.values(), strict=True)
-        writer.writerows(map(protect_cell, [*map(write_in_full, row), *values]) for row, *values in rows)
+        names = [name for name in table.arrays if name not in predicted]  # without those of an earlier prediction
+        columns = [*(map(write_in_full, table.arrays[name]) for name in names), *predicted.values()]
+        writer.writerow(map(protect_cell, [*names, *predicted]))
+        writer.writerows(zip(*(map(protect_cell, cells) for cells in columns), strict=True))
     return max([refusal(error) for error in refused], default=0)
 
 
