@@ -238,7 +238,7 @@ def _read_words(path: Path) -> list[tuple[int, list[str]]]:
             warnings.warn(f"graph file {path}: {note}", stacklevel=2)
         return list(zip(table.line_R.tolist(), table.cells.to_numpy(dtype=object).tolist(), strict=True))
     try:
-        text, _ = text_of(path)
+        text = text_of(path)
     except UsageError as error:
         raise UsageError(f"cannot read graph file: {error}") from error
     try:

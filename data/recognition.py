@@ -41,7 +41,6 @@ from decentralized.data.tables.nested_columns import unpack_cells, unpack_vector
 from decentralized.data.tables.notation import parse_amounts
 from decentralized.data.tables.separated_text import SAMPLE
 from decentralized.data.tables.table_files import (
-    FROM_PYTHON,
     RARE_SUFFIXES,
     SUFFIXES,
     Table,
@@ -54,6 +53,7 @@ from decentralized.data.tables.table_files import (
 )
 from decentralized.data.tables.time_columns import TIME_NAMES, Timed, with_times
 from decentralized.data.tables.unread_files import FORMATS, is_data_table
+from decentralized.utils.decoding import FROM_PYTHON
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.progress import say_once
 
@@ -359,7 +359,7 @@ def _has_classes(table: Table) -> bool:
 def _is_prose(file: Path) -> bool:
     """Return whether most lines have hardly a digit. (As a table, a text on one line has a column a word, and takes
     minutes to read.)"""
-    lines = [line for line in text_of(file, beginning=True)[0].split("\n") if line.strip()][:SAMPLE]
+    lines = [line for line in text_of(file, beginning=True).split("\n") if line.strip()][:SAMPLE]
     return sum(sum(map(str.isdigit, line)) < DIGITS * len(line) for line in lines) > len(lines) / 2
 
 

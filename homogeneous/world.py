@@ -32,8 +32,8 @@ from decentralized.homogeneous.paper_nodes import paper_job
 from decentralized.homogeneous.walk import Walks
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.setup.build import build
+from decentralized.utils.decoding import read_lines
 from decentralized.utils.errors import UsageError
-from decentralized.utils.files import read_lines
 
 LOSSES = 3.0  # times the first loss; a model that diverges is no further away than this
 

@@ -171,7 +171,7 @@ def read_files(job: Job, model: TrainedModel, files: Sequence[str]) -> Queries:
     """Return the samples in files as queries, of texts their pieces."""
     task = job.dataset.task
     if task.kind == "language":
-        return cut_texts(job, model, [tables.text_of(Path(file))[0] for file in files], files)
+        return cut_texts(job, model, [tables.text_of(Path(file)) for file in files], files)
     if not task.one_class:
         raise UsageError("--explain FILE needs data with one class per sample: give numbers of test samples.")
     places, inputs = model.read_files(files)

@@ -6,7 +6,6 @@ A pipe may never answer and a device never end, so only regular files are read, 
 from __future__ import annotations
 
 import contextlib
-import io
 import json
 import os
 import re
@@ -103,20 +102,6 @@ def read_bytes(path: PathLike, what: str = "file", limit: float = LARGEST_FILE) 
     raise UsageError(f"cannot read {spell_flags(what)} {path}: {reason}; check the path.")
 
 
-def read_lines(path: PathLike, what: str = "file") -> Iterator[tuple[int, str]]:
-    """(line number, text without its ``#`` comment) of every line of a UTF-8 file. Raises UsageError as
-    :func:`read_bytes` does, and where the text is not UTF-8."""
-    lines = io.TextIOWrapper(io.BytesIO(read_bytes(path, what)), encoding="utf-8-sig")
-    try:
-        for number, line in enumerate(lines, start=1):
-            yield number, line.partition("#")[0]
-    except UnicodeDecodeError as error:
-        fault = "it is not UTF-8 text: save it as UTF-8"
-        if is_binary(error.object):
-            fault = "it is a binary file: write its content as text, such as CSV"
-        raise UsageError(f"cannot read {spell_flags(what)} {path}: {fault}.") from error
-
-
 def check_text(what: str, text: str) -> None:
     """Raises UsageError for a text that no path can hold: one with NUL characters or lone surrogates (but for
     those by which argv stands for bytes that are not UTF-8)."""
@@ -145,16 +130,6 @@ def parse_json(data: str | bytes, allows_nan: bool = False) -> Any:
         return json.loads(data, parse_constant=float if allows_nan else refuse, object_pairs_hook=object_of)
     except RecursionError as error:
         raise ValueError("it is nested too deeply") from error
-
-
-def is_binary(content: bytes) -> bool:
-    """Return whether bytes are no text in any encoding: they begin as a known format does, or have control codes."""
-    if content.startswith((b"PK\3\4", b"\x93NUMPY", b"\x89PNG", b"\x89HDF", b"%PDF", b"\x80\4", b"\x80\5")):
-        return True
-    beginning = content[:4096]
-    if beginning.startswith((b"\xff\xfe", b"\xfe\xff", b"\0\0\xfe\xff")):  # UTF-16 and UTF-32
-        return False
-    return len(re.findall(rb"[\0-\x08\x0e-\x19]", beginning)) > max(2, len(beginning) // 100)
 
 
 def protect_cell(text: str) -> str:

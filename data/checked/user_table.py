@@ -150,7 +150,7 @@ def split_lines(table: Table) -> dict[int, list[str]]:
     """Return the untrimmed cells of a CSV file, by the line in which each row begins."""
     if len(table.separator) != 1:
         return {}
-    reader = csv.reader(io.StringIO(text_of(table.file)[0]), delimiter=table.separator)
+    reader = csv.reader(io.StringIO(text_of(table.file)), delimiter=table.separator)
     rows, line = {}, 1
     with long_cells():
         for cells in reader:

@@ -136,8 +136,9 @@ def parse_column(table: Table, name: str, absent: tuple[str, ...] | None, has_mu
     counts, the search for codes and the features all need it."""
     key = (name, absent or (), has_multipliers)
     if key not in table.parsed:
+        cells_R = _get_cells(table, name, absent)
         is_declared = table.types.get(name) == "number"
-        table.parsed[key] = parse_amounts(_get_cells(table, name, absent), table.separator, is_declared, has_multipliers)
+        table.parsed[key] = parse_amounts(cells_R, table.separator, is_declared, has_multipliers)
     return table.parsed[key]
 
 

@@ -207,7 +207,7 @@ def _fit_categories(column: Column, parts: Sequence[np.ndarray]) -> Column:
     """Return a column of categories with its commonest values, each of which gets a feature."""
     counts: Counter[str] = Counter()
     for part in parts:
-        counts.update(pd.Series(part).value_counts().to_dict())
+        counts.update(part.tolist())
     if len(counts) < 2:
         return replace(column, kind=LEFT_OUT, remark=ONE_VALUE)
     del counts[""]

@@ -47,7 +47,7 @@ class LabelMatch(NamedTuple):
 
 def match_classes(values: Values, class_R: np.ndarray) -> dict[str, LabelMatch]:
     """Count for each column how well its values stand for one class each, and each class has one value."""
-    matches = {}
+    matches: dict[str, LabelMatch] = {}
     for names, values_KR in stack_columns(values, _number_filled):
         matches |= dict(zip(names, _match_block(values_KR, class_R), strict=True))
     return matches
@@ -121,7 +121,7 @@ def say_given_away(values: Values, label: str, labels_R: np.ndarray, is_value: b
     if chance_error < LEAST_CHANCE_ERROR:
         return []
 
-    leaking_names = []
+    leaking_names: list[str] = []
     chosen_values = {name: values_R[rows] for name, values_R in values.items()}
     for names, values_KR in stack_columns(chosen_values, lambda texts_R: pd.factorize(texts_R, sort=True)[0]):
         leaking_names += compress(names, _predict_target(rank_values(values_KR), target_R, chance_error, is_value))

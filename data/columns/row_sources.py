@@ -220,8 +220,8 @@ def _choose_fillable(names: Sequence[str], sources: Sequence[Source], labels: Se
 
 
 def _list_file_notes(table: Table) -> list[str]:
-    """Return the notes on a table under the name of its file. Its separator and its encoding are no news."""
-    notes = [note for note in table.notes if get_kind(note) not in (NoteKind.SEPARATOR, NoteKind.ENCODING)]
+    """Return the notes on a table under the name of its file. Its separator is no news."""
+    notes = [note for note in table.notes if get_kind(note) != NoteKind.SEPARATOR]
     return [f"{table.file.name}: {note}" for note in notes]
 
 

@@ -20,9 +20,10 @@ from decentralized.data.corrections.matching import SampleIndex, name_sample, pa
 from decentralized.data.tables.table_files import SHEETS, plain_name, read_table
 from decentralized.storage.folder_reader import RunFolder
 from decentralized.storage.run_files import read_json, read_sources
+from decentralized.utils.decoding import decode_text
 from decentralized.utils.digest import digest_json
 from decentralized.utils.errors import UsageError
-from decentralized.utils.files import read_bytes, read_lines
+from decentralized.utils.files import read_bytes
 
 STAMP = re.compile(r"^#.*; data (\w{12}-\w{12})\s*$", re.MULTILINE)
 COUNT = re.compile(r"# (?:new labels of (\d+) samples|(\d+) samples that .* keeps)")  # in the first line
@@ -33,6 +34,11 @@ OWN_COLUMN = re.compile(r"column 1|0|id|worker|label|rank|(unnamed|score|kept).*
 def stamp_data(fingerprint: Mapping[str, Any], sources: Sequence[str] | None) -> str:
     """Return a digest of the inputs, and one of sources and labels. Ids keep their meaning while either stays."""
     return f"{fingerprint['inputs'][:12]}-{digest_json([sources, fingerprint['labels']])[:12]}"
+
+
+def has_types(path: str) -> bool:
+    """Return whether a list is a spreadsheet or a Parquet file, and so no text."""
+    return Path(path).suffix.lower() in (".parquet", *SHEETS)
 
 
 def check_length(flag: str, path: str, text: str) -> None:
@@ -54,7 +60,8 @@ def check_length(flag: str, path: str, text: str) -> None:
 def check_stamp(flag: str, path: str, stamp: str) -> None:
     """Refuse a list that is cut off, or whose stamp is that of other data. Warn of an older list, if the run beside it
     had other data."""
-    text = read_bytes(path, flag).decode("utf-8-sig", "replace")
+    content = read_bytes(path, flag)
+    text = "" if has_types(path) or is_binary_list(content) else decode_text(Path(path), content)
     check_length(flag, path, text)
     match = STAMP.search(text)
     written = match[1] if match else stamp
@@ -74,10 +81,12 @@ def check_stamp(flag: str, path: str, stamp: str) -> None:
 
 def read_entries(flag: str, path: str, num_samples: int | None = None) -> list[tuple[int, dict[str, str]]]:
     """Return the line and the cells of each entry of a list."""
-    if Path(path).suffix.lower() not in (".parquet", *SHEETS):
+    if not has_types(path):
         if is_binary_list(content := read_bytes(path, flag)):
             return list(enumerate(read_binary_list(f"{flag} {path}", content, num_samples), start=1))
-        lines = [(number, line.strip()) for number, line in read_lines(path, flag) if line.strip()]
+        whole_lines = decode_text(Path(path), content).split("\n")
+        bare_lines = (line.partition("#")[0].strip() for line in whole_lines)
+        lines = [(number, line) for number, line in enumerate(bare_lines, start=1) if line]
         word_pattern = r"[^\s,\[\]]+" if len(lines) == 1 else r"\S+"  # on several lines, commas separate columns
         words = [(number, word) for number, line in lines for word in re.findall(word_pattern, line)]
         if all(parse_whole(word) is not None for number, word in words if number == lines[0][0]):
@@ -88,7 +97,7 @@ def read_entries(flag: str, path: str, num_samples: int | None = None) -> list[t
         has_header = not header[0].isdecimal() and not set(header).isdisjoint(KEYS)
         if not has_header or len(header) == 1:
             key, lines = (header[0], lines[1:]) if has_header else ("source", lines)
-            whole_lines = re.split(r"\r\n?|\n", content.decode("utf-8-sig"))  # a name may contain #
+            # A name may contain #.
             return [(number, {key: whole_lines[number - 1].strip().strip('"')}) for number, _ in lines]
     table = read_table(Path(path))
     return list(table.below(0, [plain_name(name) for name in table.cells[:1].to_numpy().flat]).rows())

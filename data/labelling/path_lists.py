@@ -18,7 +18,7 @@ LINE = re.compile(r"(?P<path>[^\t]+?\.[A-Za-z]\w{1,3}) +(?P<label>[^\t]+)")  # t
 def read_path_list(file: Path, stems: Collection[str]) -> Table | None:
     """Return the two columns of such a list, if its paths name files of these ``stems``. Return None for other texts,
     and for plain columns between blanks, which may be more than two."""
-    lines = {number: line.strip() for number, line in enumerate(text_of(file)[0].split("\n"), 1) if line.strip()}
+    lines = {number: line.strip() for number, line in enumerate(text_of(file).split("\n"), 1) if line.strip()}
     rows = [match.groups() for line in lines.values() if (match := LINE.fullmatch(line))]
     if not rows or len(rows) < len(lines):
         return None

@@ -23,6 +23,7 @@ from decentralized.data.readers.file_digests import digest_image_files
 from decentralized.data.readers.image_files import find_pictures, picture_suffixes, read_pictures
 from decentralized.data.readers.media_table import read_media_tables
 from decentralized.data.readers.pixel_table import read_pixel_tables
+from decentralized.utils.decoding import read_text
 from decentralized.utils.errors import MissingPackage, UsageError
 from decentralized.utils.process.progress import say
 
@@ -156,10 +157,7 @@ def read_tinyimagenet(path: Path, options: ReadOptions) -> Arrays:
 
 def _rows(file: Path, columns: int) -> list[list[str]]:
     """The rows of a text file of TinyImageNet, blank ones left out, in at least ``columns`` filled columns."""
-    try:
-        lines = file.read_text(encoding="utf-8").splitlines()
-    except UnicodeDecodeError as error:
-        raise UsageError(f"tinyimagenet: {file} is not a UTF-8 text file; restore the original file") from error
+    lines = read_text(file).splitlines()
     rows = [[cell.strip() for cell in line.split("\t")] for line in lines if line.strip()]
     for row in rows:
         if len(row) < columns or not all(row[:columns]):

@@ -156,7 +156,7 @@ def decode_texts(files: list[str], samples: SampleKind) -> tuple[list[str], Tens
     for file in files:
         if suffix_of(Path(file)) in TABLES:
             found += rows_of_text(Path(file), samples.reading.get("text_column"), recall_style(samples.reading))
-        elif (whole := text_of(Path(file))[0]).strip():
+        elif (whole := text_of(Path(file))).strip():
             found.append((file, whole))
         else:
             raise UsageError(f"{displayable(file)} is empty: give a file with text.")

@@ -12,7 +12,6 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 import numpy as np
-import numpy as np
 import pandas as pd
 
 from decentralized.data.annotations.label_copies import fill_labels
@@ -42,9 +41,9 @@ from decentralized.data.labelling.table_parts import find_table_parts, leave_out
 from decentralized.data.readers.file_digests import digest_wording
 from decentralized.data.readers.saved_texts import is_saved_dataset, read_saved_splits
 from decentralized.data.tables.cell_style import USUAL_STYLE, CellStyle
+from decentralized.data.tables.cell_values import are_plain
 from decentralized.data.tables.earlier_runs import leave_out_runs
 from decentralized.data.tables.folder_columns import add_folder_columns, read_folder_columns
-from decentralized.data.tables.cell_values import are_plain
 from decentralized.data.tables.headers import name_table
 from decentralized.data.tables.nested_columns import BINARY, NESTED, join_texts, unpack_cells
 from decentralized.data.tables.notation import read_categories
@@ -198,9 +197,10 @@ def _with_texts(path: Path, found: Found) -> Found:
     """The same with what the files hold, without those that are no text. Raises UsageError where half of them are."""
     texts: list[Sample] = []
     damaged: dict[str, UsageError] = {}
+    assumptions: list[str] = []  # about the encoding, of which a folder may have thousands
     for sample in found.samples:
         try:
-            text, _ = text_of(Path(sample.file))
+            text = text_of(Path(sample.file), warn=assumptions.append)
         except UsageError as error:
             damaged[sample.file] = error
             continue
@@ -211,6 +211,9 @@ def _with_texts(path: Path, found: Found) -> Found:
         first = next(iter(damaged.values()))
         raise UsageError(f"{len(damaged):,} of {len(found.samples):,} text files cannot be read: {first}")
     found.skipped += say_skipped(list(damaged), "in an unknown encoding", "files in unknown encodings", path)
+    if assumptions:
+        others = f"; {len(assumptions):,} files are read in this way" if len(assumptions) > 1 else ""
+        found.notes.append(assumptions[0] + others)
     found.samples = texts
     return found
 
@@ -408,7 +411,7 @@ def rows_of_text(file: Path, known: str | None = None, style: CellStyle = USUAL_
     """The texts of a new table, each with its place. ``known``: their column in the training. Raises UsageError where
     no column is called so, or as theirs usually are."""
     if not is_text_table(file) and suffix_of(file) == ".json":
-        return [(displayable(str(file)), text_of(file)[0])]
+        return [(displayable(str(file)), text_of(file))]
     whole = read_table(file, style=style)
     upper_cells = whole.cells.iloc[:SAMPLE].to_numpy().flat
     has_known = bool(known) and plain_name(str(known)) in map(plain_name, upper_cells)

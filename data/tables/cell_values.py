@@ -14,11 +14,12 @@ import re
 import unicodedata
 from collections.abc import Iterable
 from dataclasses import dataclass
+from typing import TypeAlias
 
 import numpy as np
 import pandas as pd
 
-Cells = pd.Series | np.ndarray  # of one column
+Cells: TypeAlias = pd.Series | np.ndarray  # of one column
 
 MISSING = frozenset(
     "|na|nan|n/a|n.a.|#n/a|#na|#nv|null|#null!|none|nil|missing|-|--|---|–|—|?|.|..|...|#value!|#ref!|#div/0!|#num!"

@@ -258,7 +258,8 @@ def leave_out_summaries(table: Table, is_new: bool = False) -> Table:
 def _list_numeric(cells: pd.DataFrame) -> list[str]:
     names = list(cells.columns[:SAMPLE])
     upper = cells.iloc[:SAMPLE, :SAMPLE]
-    return judge_once("numeric columns", names, upper, lambda: list(compress(names, map(_is_numeric, upper.to_numpy().T))))
+    are_numeric = judge_once("numeric columns", names, upper, lambda: list(map(_is_numeric, upper.to_numpy().T)))
+    return list(compress(names, are_numeric))
 
 
 def _is_numeric(column_R: np.ndarray) -> bool:

@@ -167,6 +167,8 @@ def parse_amounts(
 
     pairs = zip(texts_D, is_known_D, strict=True)
     parts = [split_amount(text, has_multipliers) if is_known else SplitAmount("") for text, is_known in pairs]
+    if all(part.digits in ("", NO_AMOUNT.digits) for part in parts):  # a column of words
+        return Amounts(dict.fromkeys(".,", np.where(is_known_D, np.inf, np.nan)[codes_R]), None, NumberCounts())
     return _parse_written_amounts(codes_R, texts_D, parts, separator, is_declared)
 
 

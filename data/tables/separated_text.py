@@ -22,6 +22,7 @@ from decentralized.utils.errors import UsageError
 
 SAMPLE = 200  # rows by which separators and headers are found
 FEW_COLUMNS = 100
+MOST_SHARED = 10_000  # different cells that are remembered, so that later ones can share their memory
 SAMPLE_LETTERS = 2**22  # after which three lines suffice
 PLAIN_QUOTE = "\ue000"  # stands for a quotation mark that is a letter while a table is parsed
 WRAPPED = re.compile(r'^"((?:[^"\n]|"")*+)"$', re.MULTILINE)  # a line that is one cell in quotes
@@ -166,9 +167,11 @@ def _parse_lines(file: Path, text: str, separator: str, width: int) -> np.ndarra
 def _split_lines(text: str, separator: str, width: int) -> np.ndarray:
     """Return the cells [R, K] of a text without quotation marks. Pandas is slow to set up many columns of texts."""
     cells_RK = np.full((text.count("\n") + (not text.endswith("\n")), width), "", dtype=object)
+    shared: dict[str, str] = {}  # equal cells take memory once
     for row, line in enumerate(_iterate_lines(text.removeprefix("\ufeff"))):
         cells = line.split(separator)
-        shared: dict[str, str] = {}  # equal cells take memory once
+        if len(shared) > MOST_SHARED:
+            shared.clear()
         cells_RK[row, : len(cells)] = list(map(shared.setdefault, cells, cells))
     return cells_RK
 

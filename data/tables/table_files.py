@@ -17,6 +17,7 @@ import io
 import lzma
 import re
 import unicodedata
+import warnings
 import zipfile
 import zlib
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
@@ -47,8 +48,9 @@ from decentralized.data.tables.separated_text import (
     split_cells,
 )
 from decentralized.data.tables.sheets import join_sheets
+from decentralized.utils.decoding import decode_text
 from decentralized.utils.errors import UsageError, in_short
-from decentralized.utils.files import LARGEST_FILE, is_binary, read_bytes
+from decentralized.utils.files import LARGEST_FILE, read_bytes
 from decentralized.utils.process.machine import free_memory
 from decentralized.utils.process.notes import Note, NoteKind
 
@@ -56,8 +58,6 @@ MOST_ROWS = 5_000_000
 CELL_BYTES = 40  # that reading a cell takes at least: that of one digit
 BEGINNING = 2**17  # bytes of a text
 FIRST_LINES = re.compile(rb"(?:[^\n]*+\n){0,20}")  # belong to the beginning, however long they are
-SAVE = "save it in UTF-8 (in a spreadsheet: as CSV UTF-8)"
-FROM_PYTHON = "load them in Python and pass them to dl.train"
 PACKED: dict[str, Callable[..., Any]] = {".gz": gzip.open, ".xz": lzma.open}
 LINES = (".jsonl", ".ndjson")  # an object in each
 SHEETS = (".xlsx", ".xlsm", ".xls", ".ods")
@@ -232,16 +232,13 @@ def _read_cells(file: Path, whole: bool, style: CellStyle, beginning: bool) -> T
         return _typed(file, partial(_sheet if suffix in SHEETS else _columns, style, rows), style)
     if suffix in LINES or suffix == ".json":
         return _objects(file, beginning, style)
-    text, encoding = text_of(file, beginning, check_separated)
-    notes: list[str] = [Note(f"in {encoding}", NoteKind.ENCODING)] if encoding != "UTF-8" else []
+    text = text_of(file, beginning, check_separated)
     if suffix == ".arff":
         _check_room(file, text.count(",") + text.count("\n"))
-        cells, line_R, types, of_arff = parse_arff(file, text, style)
-        notes += of_arff
+        cells, line_R, types, notes = parse_arff(file, text, style)
         return _trimmed(Table(file, cells, line_R, "", tuple(notes), types={one_line(k): v for k, v in types.items()}))
     hint = re.match(r"sep=(.)\n", text)  # for Excel
-    text, mended = mend_quotes(text)
-    notes += mended
+    text, notes = mend_quotes(text)
     is_csv = suffix in (".csv", ".tsv")
     separator = hint[1] if hint else find_separator(text, is_csv)
     if has_plain_quotes(text, separator):
@@ -289,9 +286,12 @@ def _check_room(file: Path, cells: int) -> None:
 # ---- text --------------------------------------------------------------------------------------------------------
 
 
-def text_of(file: Path, beginning: bool = False, check: Callable[[Path, bytes], None] | None = None) -> tuple[str, str]:
-    """The text of a file, whose lines end in \\n, and its encoding. Raises UsageError where it is none, or too long.
-    ``check`` may refuse its bytes first."""
+def text_of(
+    file: Path, beginning: bool = False, check: Callable[[Path, bytes], None] | None = None,
+    warn: Callable[[str], object] = warnings.warn,
+) -> str:  # fmt: skip
+    """Return the text of a file, which may be packed, as :func:`decode_text` does. Raise UsageError where it is too
+    long. ``check`` may refuse its bytes first."""
     data = _content(file)
     if check:
         check(file, data)
@@ -299,8 +299,7 @@ def text_of(file: Path, beginning: bool = False, check: Callable[[Path, bytes], 
         data = _first_lines(data)
     if data.count(b"\n") > MOST_ROWS:
         raise _too_long(file, data.count(b"\n"))
-    text, encoding = _decoded(file, data)
-    return text.replace("\r\n", "\n").replace("\r", "\n"), encoding
+    return decode_text(file, data, warn)
 
 
 def _content(file: Path) -> bytes:
@@ -330,41 +329,6 @@ def _first_lines(data: bytes) -> bytes:
             half = b"\0" in data[:SAMPLE] and end % 2 == 0  # of a line break in UTF-16
             return data[: end + 1 + half]
     return data
-
-
-def _decoded(file: Path, data: bytes) -> tuple[str, str]:
-    """The text and the name of its encoding: what a byte-order mark says, else UTF-8, else Windows-1252 where it looks
-    like a western language."""
-    encodings = ["utf-8-sig"]
-    if data[:2] in (b"\xff\xfe", b"\xfe\xff"):
-        encodings = ["utf-16"]
-    elif data[:SAMPLE].count(b"\0") > len(data[:SAMPLE]) // 4:
-        encodings = ["utf-16-be" if data[:1] == b"\0" else "utf-16-le"]
-    for encoding in encodings:
-        try:
-            text = data.decode(encoding)
-        except UnicodeDecodeError as error:
-            line = data.count(b"\n", 0, error.start) + 1
-        else:
-            if "\0" in text:
-                _refuse_binary(file, data)
-                line = text.count("\n", 0, text.index("\0")) + 1
-                raise UsageError(f"{file}, line {line} has a NUL character: remove it, or {SAVE}")
-            return text, "UTF-8" if encoding == "utf-8-sig" else "UTF-16"
-    guessed = data.decode("cp1252", errors="replace")
-    mixed = re.search("[^\0-\x7f\ufffd]", data.decode("utf-8", errors="replace"))
-    # Western words have no three such letters in a row, and texts no control characters.
-    foreign = re.search(r"[^\W\d_\0-\x7f]{3}|[\0-\x08\x0e-\x1f\ufffd]", guessed)
-    if encodings != ["utf-8-sig"] or mixed or foreign:
-        _refuse_binary(file, data)
-        raise UsageError(f"{file}, line {line}: not valid UTF-8: {SAVE}")
-    return guessed, "Windows-1252"
-
-
-def _refuse_binary(file: Path, data: bytes) -> None:
-    """Refuse a file that no other encoding would turn into text."""
-    if is_binary(data):
-        raise UsageError(f"{file} is a binary file: save its data as CSV, or {FROM_PYTHON}")
 
 
 # ---- files with types --------------------------------------------------------------------------------------------
@@ -425,9 +389,9 @@ def find_types(frame: pd.DataFrame) -> dict[str, str]:
 def _objects(file: Path, beginning: bool, style: CellStyle) -> Table:
     """JSON: objects whose keys are the columns. The rows of an array are numbered from 1."""
     if suffix_of(file) in LINES:
-        rows, line_numbers = parse_lines(file, text_of(file, beginning, check_lines)[0])
+        rows, line_numbers = parse_lines(file, text_of(file, beginning, check_lines))
     else:
-        rows, line_numbers = parse_records(file, text_of(file)[0])
+        rows, line_numbers = parse_records(file, text_of(file))
     if beginning and suffix_of(file) not in LINES:
         rows, line_numbers = rows[:SAMPLE], line_numbers[:SAMPLE]
     names = list(dict.fromkeys(name for row in rows for name in row))

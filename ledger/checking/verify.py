@@ -246,7 +246,7 @@ def two_heads(mine: Checked, theirs: Checked) -> list[tuple[int, int]]:
 
 def read_anchors(path: Path) -> list[str]:
     """Chain hashes, one a line (``--anchor`` of verify). Raises :class:`UsageError` where a line is none."""
-    from decentralized.utils.files import read_lines
+    from decentralized.utils.decoding import read_lines
 
     found = []
     for number, line in read_lines(path, "--anchor"):

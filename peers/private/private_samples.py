@@ -427,7 +427,7 @@ def _read_text(entry: Entry, folder: Path) -> str | None:
         return str(entry.row.cells[2])
     try:
         _check_size(folder / entry.file, LARGEST_TEXT)
-        return text_of(folder / entry.file)[0]
+        return text_of(folder / entry.file, warn=lambda line: None)  # the line would quote a private word
     except (OSError, ValueError):
         return None
 

@@ -11,9 +11,9 @@ from decentralized.utils.process.notes import Note, NoteKind, get_fact, get_kind
 
 def test_notes_on_a_file_have_their_kinds(tmp_path):
     file = tmp_path / "rows.csv"
-    file.write_bytes("Gr\xf6\xdfen;\nx;label\n1;a\n2;b\n3;a\n".encode("cp1252"))
+    file.write_bytes("Gr\xf6\xdfen;\nx;label\n1;a\n2;b\n3;a\n".encode())
     table = name_table(read_table(file), ["label"])
-    assert list(map(get_kind, table.notes)) == [NoteKind.SEPARATOR, NoteKind.ENCODING, NoteKind.NOT_READ]
+    assert list(map(get_kind, table.notes)) == [NoteKind.SEPARATOR, NoteKind.NOT_READ]
 
     notes = (Note("other words", NoteKind.SEPARATOR), "in words that once hid a note")
     source = Source(type(table)(**vars(table) | {"notes": notes}), "rows.csv")

@@ -16,8 +16,8 @@ from torch import Tensor
 from decentralized.data.corrections.matching import parse_whole
 from decentralized.data.corrections.sample_lists import check_stamp, stamp_data
 from decentralized.data.dataset_loader import Dataset
+from decentralized.utils.decoding import read_lines
 from decentralized.utils.errors import UsageError, name_flag
-from decentralized.utils.files import read_lines
 from decentralized.utils.wording import count_noun
 
 KINDS = ("classification", "multilabel", "regression")  # of tasks with labels

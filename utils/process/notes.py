@@ -10,7 +10,6 @@ class NoteKind(enum.StrEnum):
 
     OTHER = "other"
     SEPARATOR = "separator"  # what separates the columns of a table
-    ENCODING = "encoding"  # a table is not in UTF-8
     NO_HEADER = "no header"  # the columns of a table got numbers as their names
     NOT_READ = "not read"  # lines, sheets or weights of a table's file are not among its rows
     ONE_CLASS = "one class"  # all samples have the same class

@@ -157,9 +157,10 @@ def test_tables_of_spreadsheets_are_read(write, load):
     rows = [line.split(",") for line in CATS]
     lines = [";".join([*row[::-1], "Größe" if k == 0 else "7"]) for k, row in enumerate(rows)]
     write("\r\n".join(["Katzen;;;;", *lines, ";;;;"]).encode("cp1252"))
-    other = load()
+    with pytest.warns(UserWarning, match="Windows-1252, which gives 'Größe'"):
+        other = load()
     assert other.fingerprint == plain.fingerprint and other.sources == plain.sources
-    assert any("Windows-1252" in note for note in other.notes) and any("Größe" in note for note in other.notes)
+    assert any("Größe" in note for note in other.notes)
 
 
 def test_files_are_found_as_windows_and_macos_write_them(write, load):
