@@ -128,8 +128,8 @@ def main(options: Options) -> Report:
         }
         seconds: dict[str, list[list[float]]] = {work: [] for work in calls}
         for _ in range(options.turns):
-            write_table(name, rng, file)
             for work, pair in calls.items():
+                write_table(name, rng, file)  # a running command remembers what it has read
                 seconds[work].append([time_quietly(call) for call in pair])
         for work, turns in seconds.items():
             own, plain = map(statistics.median, zip(*turns, strict=True))

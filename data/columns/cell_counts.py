@@ -39,6 +39,7 @@ FEW = 20  # distinct whole numbers that are classes and not values
 SHORT = 100  # rows, below which the values of a category are seldom repeated either
 PADDED = re.compile(r"\n0\d{3,}(?=\n)")
 DIGITS = re.compile(r"[\d.\n]*")
+NO_NUMBERS, NO_DATES = NumberCounts(), DateCounts()  # shared by the thousands of columns of a wide table
 COLLISIONS = 5.0  # that measured whole numbers would have, where counted ones have none
 
 
@@ -64,8 +65,8 @@ class CellCounts:
     short_years: int = 0
     words: Counter[str] = field(default_factory=Counter)
     types: Counter[str] = field(default_factory=Counter)
-    amounts: NumberCounts = field(default_factory=NumberCounts)
-    dates: DateCounts = field(default_factory=DateCounts)
+    amounts: NumberCounts = field(default_factory=lambda: NO_NUMBERS)
+    dates: DateCounts = field(default_factory=lambda: NO_DATES)
     few: frozenset[str] | None = frozenset()
 
     def __add__(self, other: CellCounts) -> CellCounts:

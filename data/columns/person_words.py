@@ -61,6 +61,7 @@ ANYBODY = f"(?:{PERSON}|{MAYBE_PERSON}|{STAFF})(?:en|n|s)?"
 NAME_HEADER = re.compile(rf".*{OWN_NAME}(?<!fname)(?<!lname)\d?|{OWN_NAME}.*|.*{ANYBODY}{NAME}|{NAME}{OF}?{ANYBODY}")
 NUMBER_HEADER = re.compile(rf"{ANYBODY}(?<!en)(?<!s){NUMBER}+|{ANYBODY}(?:id|nr|nummer)|{NUMBER}{OF}?{ANYBODY}(?<!s)")
 CONTACT_HEADER = re.compile(rf"(?:{ANYBODY}|{NUMBER}{OF}?)?{CONTACT}{NUMBER}?")
+ABOVE_NUMBERS = re.compile("|".join([PERSON, MAYBE_PERSON, CONTACT_HEADER.pattern, NUMBER_HEADER.pattern]))
 AGE_HEADER = re.compile(
     match_any("age alter edad eta idade leeftijd wiek возраст 年龄 年齢 나이 dob .*birth(?:date|day|year)? geburts.*")
 )
@@ -97,6 +98,11 @@ def is_staff_header(name: str) -> bool:
 def is_age_header(name: str) -> bool:
     """Return whether a header is that of an age or a date of birth."""
     return AGE_HEADER.fullmatch(join_header(name)) is not None
+
+
+def may_be_personal_header(name: str) -> bool:
+    """Return whether :func:`is_headed_as_person` may hold for a column of numbers with this header."""
+    return ABOVE_NUMBERS.fullmatch(join_header(name)) is not None
 
 
 def is_headed_as_person(name: str, cells: Sequence[str], is_text: bool) -> bool:

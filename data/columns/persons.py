@@ -8,19 +8,22 @@ Legend: R rows, k some of them, D distinct values, G groups, K other columns, P 
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from functools import cached_property
+from itertools import compress
 
 import numpy as np
 import pandas as pd
 
 from decentralized.data.columns import person_words
-from decentralized.data.columns.column_blocks import is_varying
+from decentralized.data.columns.column_blocks import is_varying, stack_columns
 from decentralized.data.columns.description import LEFT_OUT, Column
 from decentralized.data.columns.encoding import Values
 from decentralized.data.columns.guesses import FEWEST_PERSONS, IDENTIFIER, is_identifier_name, split_words
 from decentralized.data.columns.row_sources import join_arrays
+from decentralized.data.tables.cell_values import are_plain
 from decentralized.data.tables.notation import find_missing, write_array
 from decentralized.data.tables.table_files import Table, plain_name
 
@@ -29,6 +32,7 @@ MOST_CELLS, MOST_PAIRS, MOST_COLUMNS = 300, 5_000, 50  # that are looked at
 MANY = 20  # values of a column that only its rows give away, and pairs of rows that show this
 ALIKE = 0.25  # of its variance in all rows has a column that stays the same within a group
 SAME = 0.02  # the same limit, for a column that does not change at all
+PREFIXED = re.compile(r"\n(?:\+|0[^.\n])")  # begins a line that may be a phone number
 AMOUNT_WORDS = frozenset(
     "age amount balance budget calls charge charges cost costs count counts fee fees gross height income minutes "
     "payment population price profit quantity qty revenue salary sales sum total votes wage weight".split()
@@ -111,9 +115,11 @@ def find_persons(tables: Sequence[Table], columns: Mapping[str, Column], values:
     values = {name: values[name][rows_k] for name in sorted(values, key=plain_name)}
     varying = [name for name, values_k in values.items() if is_varying(values_k)]
     compared = ComparedColumns({name: values[name] for name in varying[:MOST_COLUMNS]})
+    values = {name: values_k for name, values_k in values.items() if _may_name_persons(columns[name], values_k)}
+    measured = _find_measurements(tables, columns, values)
     suspects = []
     for name, values_k in values.items():
-        if not _may_name_persons(columns[name], values_k):
+        if name in measured:
             continue
         evidence = _collect_evidence(columns[name], _list_cells(tables, columns[name]), values_k, compared)
         if evidence.is_certain or evidence.is_id or evidence.has_alike_rows:
@@ -127,6 +133,23 @@ def find_persons(tables: Sequence[Table], columns: Mapping[str, Column], values:
     # What only describes a person, such as a diagnosis, has alike rows too. But several persons share its values.
     aliases = [one.name for one in subjects if one.value_count >= 0.9 * subject.value_count and _is_alias(one, values)]
     return Persons(tuple(dict.fromkeys([subject.name, *certain, *aliases])), subject.name)
+
+
+def _find_measurements(tables: Sequence[Table], columns: Mapping[str, Column], values: Values) -> set[str]:
+    """Return the columns of numbers in which a look at whole blocks finds no sign of persons: too few rows share a
+    value, and neither the header nor a leading 0 or + suggests one. These are most columns of a wide table."""
+    measured = set()
+    for names, values_Kk in stack_columns(values):
+        sorted_Kk = np.sort(values_Kk)
+        pair_count_K = (sorted_Kk[:, 1:] == sorted_Kk[:, :-1]).sum(1)
+        for name in compress(names, (pair_count_K < MANY).tolist()):
+            if person_words.may_be_personal_header(name) or is_identifier_name(name):
+                continue
+            cells_R = join_arrays(tables, columns[name])
+            texts = cells_R.tolist() if cells_R.dtype.kind == "O" else []
+            if are_plain(texts) and not PREFIXED.search("\n".join(["", *texts])):
+                measured.add(name)
+    return measured
 
 
 def _is_alias(evidence: Evidence, values: Values) -> bool:
@@ -143,8 +166,11 @@ def _may_name_persons(column: Column, values_k: np.ndarray) -> bool:
 
 def _list_cells(tables: Sequence[Table], column: Column) -> list[str]:
     """List the first distinct cells of a column as they are written, without the missing ones."""
-    cells_D = write_array(pd.unique(join_arrays(tables, column))[:MOST_CELLS])
-    return cells_D[~find_missing(cells_D.tolist())].tolist()
+    cells_R = join_arrays(tables, column)
+    if cells_R.dtype.kind != "O":
+        cells_R = write_array(pd.unique(cells_R)[:MOST_CELLS])
+    cells = list(dict.fromkeys(cells_R.tolist()))[:MOST_CELLS]
+    return list(compress(cells, (~find_missing(cells)).tolist()))
 
 
 def _collect_evidence(column: Column, cells: Sequence[str], values_k: np.ndarray, others: ComparedColumns) -> Evidence:

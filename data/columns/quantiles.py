@@ -54,7 +54,8 @@ def measure_scale(parts: Sequence[np.ndarray]) -> Scale:
     quantiles = [float(sorted_R[max(1, math.ceil(share * len(sorted_R))) - 1]) for share in SHARES]
     median = 0.0
     for _ in range(MOST_ROUNDS - 1):
-        median += round_to_grid(quantiles[2] - median)
+        if quantiles[2] != median:
+            median += round_to_grid(quantiles[2] - median)
     low, first, _, third, high = (round_to_grid(quantile - median) for quantile in quantiles)
     spread = third - first or _measure_usual_distance(count_on_grid(sorted_R - median))
     return Scale(median, spread, median + low, median + high)

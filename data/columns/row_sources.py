@@ -247,12 +247,14 @@ def select_columns(table: Table, names: Sequence[str]) -> Table:
 def join_cells(tables: Sequence[Table], column: Column) -> pd.Series:
     """Return the cells of a column in all tables."""
     cells_R = join_arrays(tables, column)
-    return pd.Series(cells_R, dtype=cells_R.dtype, name=column.name, copy=False)
+    return pd.Series(cells_R, dtype=cells_R.dtype, name=column.name, copy=True)
 
 
 def join_arrays(tables: Sequence[Table], column: Column) -> np.ndarray:
-    """Return the cells of :func:`join_cells` as an array."""
+    """Return the cells of :func:`join_cells` as an array, which nobody may change."""
     parts = [table.arrays[column.name] for table in tables]
+    if len(parts) == 1:
+        return parts[0]
     return np.concatenate(list(map(write_array, parts)) if len({part.dtype for part in parts}) > 1 else parts)
 
 

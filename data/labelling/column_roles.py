@@ -117,7 +117,7 @@ def decide_roles(tables: Sequence[Table], request: RoleRequest, row_names: Seque
 
     With the ``row_names`` of all rows, also search the cells for further columns of checked or corrected labels."""
     options = request.options
-    names = list(dict.fromkeys(name for table in tables for name in table.cells))
+    names = list(dict.fromkeys(name for table in tables for name in table.cells.columns.tolist()))
 
     # 1. Flags win, and then the file of --columns.
     checked = find_names(names, [options.checked_column])

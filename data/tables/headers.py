@@ -7,8 +7,9 @@ from __future__ import annotations
 
 import re
 from collections import Counter
-from collections.abc import Collection, Sequence
+from collections.abc import Callable, Collection, Sequence
 from dataclasses import replace
+from functools import cache, partial
 from itertools import compress
 
 import numpy as np
@@ -176,10 +177,11 @@ def _looks_like_names(row: pd.Series, below: pd.DataFrame) -> bool:
         return True
     votes = 0
     cells, below_RK = row.tolist()[:SAMPLE], below.to_numpy()
+    find_dates = cache(partial(_find_dates, cells))  # slow to start, and columns of numbers do not need it
     for k, cell in enumerate(cells):
         if abs(votes) > 2 * (len(cells) - k):  # the other columns cannot outvote these
             break
-        votes += _vote_on_name(cell, is_number=np.isfinite(numbers_K[k]), column_R=below_RK[:, k])
+        votes += _vote_on_name(cell, np.isfinite(numbers_K[k]), below_RK[:, k], find_dates)
     return votes >= 0
 
 
@@ -198,7 +200,7 @@ def _is_axis(numbers_K: np.ndarray, below: pd.DataFrame) -> bool:
     return len(axis) >= 10 and bool(is_monotonic) and not _has_steps(below.iloc[:3])
 
 
-def _vote_on_name(cell: str, is_number: bool, column_R: np.ndarray) -> int:
+def _vote_on_name(cell: str, is_number: bool, column_R: np.ndarray, find_dates: Callable[[], set[str]]) -> int:
     """Return a vote from 2, if a cell looks like the name of the column below it, to -2, if it looks like its data."""
     values = column_R[~find_missing(column_R.tolist())]
     if cell.lower() in NO_NUMBER or not len(values):
@@ -206,7 +208,7 @@ def _vote_on_name(cell: str, is_number: bool, column_R: np.ndarray) -> int:
     is_numeric_column = np.isfinite(parse_amounts(values).by_mark["."]).mean() >= MOSTLY
     if is_numeric_column:
         return -2 if is_number else 2
-    if cell in set(values) or _is_date(cell):
+    if cell in set(values) or cell in find_dates():
         return -2
     has_categories = 2 * len(set(values)) <= len(values)
     if has_categories or times(pd.Series(values[:3], dtype=object)).known().all():
@@ -214,8 +216,13 @@ def _vote_on_name(cell: str, is_number: bool, column_R: np.ndarray) -> int:
     return 0  # where all cells differ, as texts do, one more says nothing
 
 
-def _is_date(cell: str) -> bool:
-    return any(map(str.isdigit, cell)) and bool(times(pd.Series([cell])).known()[0])
+def _find_dates(cells: Sequence[str]) -> set[str]:
+    """Return the cells that are dates, in any order of day and month."""
+    candidates = [cell for cell in cells if any(map(str.isdigit, cell))]
+    if not candidates:
+        return set()
+    readings = times(pd.Series(candidates), has_all_orders=True).by_order.values()
+    return set(compress(candidates, np.isfinite(list(readings)).any(0)))
 
 
 def _has_steps(rows: pd.DataFrame) -> bool:
@@ -359,8 +366,7 @@ def _ends_with_unnamed_total(
     if R <= LAST:
         return False
     number_count = np.count_nonzero(np.nan_to_num(values_RK[-1]))
-    has_text = any(cells[text_names].iloc[-1])
-    is_lone_number = number_count == 1 and not has_text and (cells.iloc[-1] == "").any()
+    is_lone_number = number_count == 1 and not any(cells[text_names].iloc[-1]) and (cells.iloc[-1] == "").any()
     needed_sums = 1 if is_lone_number else max(2, number_count / 2)
     others_RK = np.delete(values_RK, [*totals, R - 1], 0)
     return bool(_count_sums(others_RK, values_RK[-1]) >= needed_sums)

@@ -1,10 +1,14 @@
 """The quick ways for many columns give what the ways for one column, and for several owners, give."""
 
 import numpy as np
+import pandas as pd
 import pytest
 
 from decentralized.data.columns.leaks import LabelMatch, match_classes, say_given_away
 from decentralized.data.columns.quantiles import measure_scale, search_scale
+from decentralized.data.core.arrays import ReadOptions
+from decentralized.data.readers.feature_table import table
+from decentralized.data.tables.headers import names_columns
 from decentralized.data.tables.table_files import read_table
 
 
@@ -41,3 +45,19 @@ def test_a_wide_table_has_the_same_cells_with_and_without_quotes(tmp_path, separ
     plain, quoted = (read_table(tmp_path / name) for name in ("plain.csv", "quoted.csv"))
     assert plain.cells.equals(quoted.cells) and plain.cells.shape == (3, 150)
     assert plain.line_R.tolist() == quoted.line_R.tolist() == [1, 2, 4]
+
+
+def test_numbers_that_name_persons_are_found_among_counts(tmp_path):
+    rng = np.random.default_rng(0)
+    frame = pd.DataFrame(rng.integers(0, 99, (30, 40))).add_prefix("g")
+    frame["mrn"] = rng.integers(10**5, 10**6, 15).repeat(2)
+    frame["reach"] = [f"+49{number}" for number in rng.integers(10**9, 10**10, 30)]
+    frame.assign(label=["ill", "well"] * 15).to_csv(tmp_path / "genes.csv", index=False)
+    rows = table(tmp_path / "genes.csv", ReadOptions()).description
+    assert [row[0] for row in rows if "names persons" in row[-1]] == ["mrn", "reach"]
+
+
+def test_dates_in_different_orders_are_no_header():
+    below = pd.DataFrame([["14/01/2020", "01/14/2020", "01/15/2020"]] * 4, dtype=object)
+    assert not names_columns(pd.Series(["13/01/2020", "01/13/2020", "x2"]), below)
+    assert names_columns(pd.Series(["x0", "x1", "x2"]), below)
