@@ -222,7 +222,7 @@ def _find_dates(cells: Sequence[str]) -> set[str]:
     if not candidates:
         return set()
     readings = times(pd.Series(candidates), has_all_orders=True).by_order.values()
-    return set(compress(candidates, np.isfinite(list(readings)).any(0)))
+    return {cell for seconds in readings for cell in compress(candidates, np.isfinite(seconds))}
 
 
 def _has_steps(rows: pd.DataFrame) -> bool:

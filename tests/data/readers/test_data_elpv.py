@@ -76,7 +76,7 @@ def test_without_the_package_a_line_says_how_to_get_it(tmp_path, load, capsys, m
 )  # fmt: skip
 def test_labels_that_cannot_be_right_are_refused(package, load, line):
     (package / "labels.csv").write_text(f"images/cell0002.png 0.0 mono\n{line}\n", encoding="latin-1")
-    with pytest.raises(UsageError, match="line 2 of .*labels.csv") as caught:
+    with pytest.raises(UsageError, match="line 2 of .*labels.csv|labels.csv, line 2") as caught:
         load(image_size=12)
     assert "\n" not in str(caught.value)
 

@@ -101,7 +101,7 @@ def test_blank_lines_in_the_texts_of_tinyimagenet(tiny, load, file):
         ("words.txt", b"n01\n"),
         ("val/val_annotations.txt", b"val_0.JPEG\n"),
         ("val/val_annotations.txt", b"\tn01\n"),
-        *((f, b"n\xff\n") for f in ("wnids.txt", "words.txt", "val/val_annotations.txt", "train/n02/n02_boxes.txt")),
+        *((f, b"n\x81\n") for f in ("wnids.txt", "words.txt", "val/val_annotations.txt", "train/n02/n02_boxes.txt")),
     ],
 )
 def test_damaged_texts_of_tinyimagenet_are_named(tiny, load, file, content):
