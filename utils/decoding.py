@@ -24,14 +24,14 @@ LETTER = re.compile(r"[^\W\d_\0-\x7f]")
 NOT_WESTERN = re.compile(rf"{LETTER.pattern}{{3}}|[\0-\x08\x0e-\x1f\ufffd]")  # three such letters, or a control code
 
 
-def read_text(path: PathLike, what: str = "file") -> str:
+def read_decoded(path: PathLike, what: str = "file") -> str:
     """Return the text of a file. Raise UsageError as :func:`read_bytes` and :func:`decode_text` do."""
     return decode_text(Path(path), read_bytes(path, what))
 
 
 def read_lines(path: PathLike, what: str = "file") -> Iterator[tuple[int, str]]:
     """Yield the number of each line of a file, and its text without its ``#`` comment."""
-    for number, line in enumerate(io.StringIO(read_text(path, what)), start=1):
+    for number, line in enumerate(io.StringIO(read_decoded(path, what)), start=1):
         yield number, line.partition("#")[0]
 
 

@@ -15,7 +15,7 @@ from decentralized.data.annotations.class_names import check_shared_classes, mat
 from decentralized.data.core.file_search import listed, say_skipped
 from decentralized.data.labelling.part_names import VALIDATION_AS_TEST, name_part_by_first_word, name_parts
 from decentralized.data.labelling.sample_list import Found, Kind, get_stem
-from decentralized.utils.decoding import read_text
+from decentralized.utils.decoding import read_decoded
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.notes import Note, NoteKind, get_fact
 
@@ -83,7 +83,7 @@ def _part_by_lists(found: Found) -> None:
         part = name_part_by_first_word(stem) or longer.get(stem)
         if part in ("val", "test"):
             lists.append(file)
-            lines = read_text(file).splitlines()
+            lines = read_decoded(file).splitlines()
             lines = [line.replace("\\", "/") for line in lines]
             parts |= {_end(line.strip()): part for line in lines if line.strip()}
     ends = [_end(sample.file) for sample in found.samples]

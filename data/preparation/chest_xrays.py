@@ -18,7 +18,7 @@ from decentralized.data.core.file_search import displayable
 from decentralized.data.preparation.folder_command import LeftOut
 from decentralized.data.readers.image_files import find_pictures
 from decentralized.data.tables.table_files import read_table
-from decentralized.utils.decoding import read_text
+from decentralized.utils.decoding import read_decoded
 from decentralized.utils.errors import UsageError, unknown_name
 
 NIH_FINDINGS = frozenset({
@@ -151,7 +151,7 @@ def _nih_split(listing: Listing) -> tuple[dict[str, str], str | None]:
     found = {}
     for name, split in NIH_LISTS.items():
         if (path := listing.table(name)) is not None:
-            text = read_text(listing.root / path)
+            text = read_decoded(listing.root / path)
             found[split] = {line.strip(): split for line in text.splitlines() if line.strip()}
     known = {**found.get("train", {}), **found.get("test", {})}
     if len(found) == 2:

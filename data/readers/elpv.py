@@ -17,7 +17,7 @@ from decentralized.data.core.arrays import Arrays, Owners, ReadOptions
 from decentralized.data.core.holdout import split_validation
 from decentralized.data.readers.image_files import read_pictures
 from decentralized.data.tasks.classification import Classification
-from decentralized.utils.decoding import read_text
+from decentralized.utils.decoding import read_decoded
 from decentralized.utils.errors import UsageError
 
 CLASSES = ("functional", "defective")
@@ -53,7 +53,7 @@ def elpv(path: Path, options: ReadOptions) -> Arrays:
 def _rows(file: Path) -> list[tuple[str, float, str]]:
     """File, probability of a defect and type of each cell."""
     rows = []
-    lines = io.StringIO(read_text(file))
+    lines = io.StringIO(read_decoded(file))
     for number, line in enumerate(lines, start=1):
         try:
             name, probability, kind = line.split()

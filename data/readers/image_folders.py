@@ -23,7 +23,7 @@ from decentralized.data.readers.file_digests import digest_image_files
 from decentralized.data.readers.image_files import find_pictures, picture_suffixes, read_pictures
 from decentralized.data.readers.media_table import read_media_tables
 from decentralized.data.readers.pixel_table import read_pixel_tables
-from decentralized.utils.decoding import read_text
+from decentralized.utils.decoding import read_decoded
 from decentralized.utils.errors import MissingPackage, UsageError
 from decentralized.utils.process.progress import say
 
@@ -157,7 +157,7 @@ def read_tinyimagenet(path: Path, options: ReadOptions) -> Arrays:
 
 def _rows(file: Path, columns: int) -> list[list[str]]:
     """The rows of a text file of TinyImageNet, blank ones left out, in at least ``columns`` filled columns."""
-    lines = read_text(file).splitlines()
+    lines = read_decoded(file).splitlines()
     rows = [[cell.strip() for cell in line.split("\t")] for line in lines if line.strip()]
     for row in rows:
         if len(row) < columns or not all(row[:columns]):

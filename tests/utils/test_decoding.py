@@ -7,7 +7,7 @@ import pytest
 from decentralized.data.core.arrays import ReadOptions
 from decentralized.data.corrections.sample_lists import check_stamp, read_entries
 from decentralized.data.readers.text_dataset import text
-from decentralized.utils.decoding import read_text
+from decentralized.utils.decoding import read_decoded
 from decentralized.utils.errors import UsageError
 
 
@@ -31,7 +31,7 @@ def test_a_cut_list_is_noticed_in_utf16(tmp_path):
 def test_the_warning_shows_a_word_that_gives_a_wrong_encoding_away(tmp_path):
     (tmp_path / "towns.csv").write_bytes("price;town\n5 €;Plzeň\n".encode("cp1250"))
     with pytest.warns(UserWarning, match="towns.csv is not Unicode .* Windows-1252, .* 'Plzeò': .* save it in UTF-8"):
-        read_text(tmp_path / "towns.csv")
+        read_decoded(tmp_path / "towns.csv")
 
 
 def test_a_folder_of_texts_gets_one_line(tmp_path, recwarn):

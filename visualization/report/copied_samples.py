@@ -7,7 +7,7 @@ import io
 from typing import Any
 
 from decentralized.storage.folder_reader import RunFolder
-from decentralized.utils.decoding import read_text
+from decentralized.utils.decoding import read_decoded
 from decentralized.utils.errors import UsageError
 from decentralized.utils.files import protect_cell
 from decentralized.utils.wording import count_noun
@@ -24,7 +24,7 @@ def read_groups(run: RunFolder) -> Groups:
     """Return the groups of a run; none for a run of an older version. Raises UsageError if the file is damaged."""
     if not run.copies_path.is_file():
         return []
-    text = read_text(run.copies_path)
+    text = read_decoded(run.copies_path)
     groups: dict[str, list[dict[str, str]]] = {}
     try:
         for row in csv.DictReader(io.StringIO(text), restval=""):
