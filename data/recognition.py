@@ -41,7 +41,6 @@ from decentralized.data.tables.nested_columns import unpack_cells, unpack_vector
 from decentralized.data.tables.notation import parse_amounts
 from decentralized.data.tables.separated_text import SAMPLE
 from decentralized.data.tables.table_files import (
-    FROM_PYTHON,
     RARE_SUFFIXES,
     SUFFIXES,
     Table,
@@ -54,6 +53,7 @@ from decentralized.data.tables.table_files import (
 )
 from decentralized.data.tables.time_columns import TIME_NAMES, Timed, with_times
 from decentralized.data.tables.unread_files import FORMATS, is_data_table
+from decentralized.utils.decoding import FROM_PYTHON
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.progress import say_once
 
@@ -182,7 +182,7 @@ def _find_saved_kind(place: Path, text_column: str | None) -> str:
 
 def _find_nested_kind(table: Table, text_column: str | None) -> str | None:
     """Return the data set for a table whose samples are images, clips or vectors; None for others, and beside texts."""
-    if not any(has_nested_cells(column.iloc[1:]) for _, column in table.cells.items()):
+    if not any(has_nested_cells(cells_R[1:]) for cells_R in table.arrays.values()):
         return None
     try:
         named = unpack_cells(name_table(table), kept=_request_roles().label_names)
@@ -287,7 +287,7 @@ def _kinds_of_table(
     if suffix_of(file) == ".txt" and _is_prose(file):
         return []
     table = read_table(file, beginning=True)
-    if any(_names_files(column, stems) for _, column in table.cells.items()):
+    if stems and any(_names_files(column, stems) for _, column in table.cells.items()):
         return []
     if is_alone:
         refuse_as_data(table)
@@ -312,12 +312,13 @@ def _kinds_of_table(
     except UsageError as error:
         unknown = error if text_column else None
     # Lists of tokens count as texts, but no other printed lists.
-    columns = [column for _, column in table.cells.items() if not has_nested_cells(column.iloc[1:])]
-    columns += [] if texts is None else [texts]
+    columns = [cells_R for cells_R in table.arrays.values() if not has_nested_cells(cells_R[1:])]
+    columns += [] if texts is None else [texts.to_numpy()]
     has_texts = any(map(is_in_words, columns))
     if text_column is not None and texts is not None:
         return ["text"]
-    has_texts &= texts is not None or sum(not is_in_words(column) for _, column in body.items()) <= FEW_FEATURES
+    if has_texts and texts is None:
+        has_texts = sum(not is_in_words(column) for _, column in body.items()) <= FEW_FEATURES
     if label_column is not None and texts is None or (not has_texts and has_numbers and _has_classes(named)):
         return ["table"]
     in_words = texts is not None and is_in_words(texts)
@@ -358,13 +359,13 @@ def _has_classes(table: Table) -> bool:
 def _is_prose(file: Path) -> bool:
     """Return whether most lines have hardly a digit. (As a table, a text on one line has a column a word, and takes
     minutes to read.)"""
-    lines = [line for line in text_of(file, beginning=True)[0].split("\n") if line.strip()][:SAMPLE]
+    lines = [line for line in text_of(file, beginning=True).split("\n") if line.strip()][:SAMPLE]
     return sum(sum(map(str.isdigit, line)) < DIGITS * len(line) for line in lines) > len(lines) / 2
 
 
 def _names_files(column: pd.Series, stems: set[str]) -> bool:
     """Return whether most cells name a file, each another one."""
-    return bool(stems) and column.nunique() > len(column) / 2 and find_stems(column, stems).isin(stems).mean() > 0.5
+    return column.nunique() > len(column) / 2 and find_stems(column, stems).isin(stems).mean() > 0.5
 
 
 def _counts_steps(timed: Timed) -> bool:
