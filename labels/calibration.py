@@ -20,7 +20,6 @@ from typing import ClassVar
 
 import numpy as np
 from scipy.optimize import minimize
-from scipy.special import log_softmax, softmax
 
 # Standard deviations of the priors, for outputs of deviation 1.
 OF_STATE = 0.3  # the logarithm of the weight of one state
@@ -31,8 +30,9 @@ OF_OUTPUTS = 0.7  # what all mean outputs add to a logit through the matrix
 OF_ROW = 1.5  # what all features of a row add to it
 SHARPNESS = 3.0
 MOST_CLASSES = 200  # that correct each other
-LOWEST_LOGIT = -40.0  # below the highest, in float32: subnormal numbers are slow
+LOWEST_LOGIT = -40.0  # below the highest: subnormal numbers are slow
 MOST_FEATURES = 1000  # of a table whose rows are terms
+MOST_IN_FLOAT64 = 30_000  # outputs of one state. Beyond, the speed of float32 counts more than its rounding
 
 Loss = Callable[[np.ndarray], tuple[float, np.ndarray]]  # from the parameters to the loss and its gradient
 
@@ -79,9 +79,11 @@ class Calibration:
         return OF_TRUSTED_TEMPERATURE if self.is_trusted else OF_TEMPERATURE
 
     def select(self, places: np.ndarray) -> Calibration:
-        """Return some of the samples, in float64."""
-        outputs_SmC = self.outputs_SmC[:, places].astype(float, order="C")  # or each step of a fit would copy them
-        return Calibration(outputs_SmC, self.terms_mK[places].astype(float), self.is_trusted)
+        """Return some of the samples, with each class's column in one piece of memory. NumPy is slow along rows of a
+        few classes."""
+        dtype = np.float64 if self.outputs_SmC[0].size <= MOST_IN_FLOAT64 else np.float32
+        outputs_SCm = self.outputs_SmC[:, places].swapaxes(1, 2).astype(dtype, order="C")
+        return Calibration(outputs_SCm.swapaxes(1, 2), self.terms_mK[places].astype(dtype, order="F"), self.is_trusted)
 
     def guess_parameters(self, labels_m: np.ndarray) -> np.ndarray:
         """Return the parameters [P] of the plain average. Centred outputs get the frequency of each label as a bias."""
@@ -92,23 +94,34 @@ class Calibration:
         return np.concatenate([np.zeros(1 + S), bias_C / OF_BIAS, np.zeros(self.terms_mK.shape[1] * C)])
 
     def compute_logits(self, parameters_P: np.ndarray) -> np.ndarray:
-        """Return the logits [m, C]."""
-        weights_S, bias_C, matrix_KC = self._unpack(parameters_P)
-        return np.tensordot(weights_S, self.outputs_SmC, 1) + self.terms_mK @ matrix_KC + bias_C
+        """Return the logits [m, C], of which each sample's highest is zero."""
+        S, m, C = self.outputs_SmC.shape
+        weights_S, bias_C, matrix_KC = self._unpack(parameters_P.astype(self.outputs_SmC.dtype))
+        logits_Cm = (weights_S @ self.outputs_SmC.swapaxes(1, 2).reshape(S, C * m)).reshape(C, m)
+        logits_Cm += matrix_KC.T @ self.terms_mK.T
+        logits_Cm += bias_C[:, None]
+        logits_Cm -= logits_Cm.max(0)
+        return logits_Cm.clip(LOWEST_LOGIT, 0, out=logits_Cm).T
 
     def compute_probabilities(self, parameters_P: np.ndarray) -> np.ndarray:
         """Return the probabilities [m, C] of the true class."""
-        return softmax(self.compute_logits(parameters_P), 1)
+        logits_mC = self.compute_logits(parameters_P)
+        probabilities_mC = np.exp(logits_mC, out=logits_mC)
+        probabilities_mC /= probabilities_mC.sum(1, keepdims=True)
+        return probabilities_mC
 
     def fit_parameters(self, start_P: np.ndarray, likelihood_mC: np.ndarray, steps: int) -> np.ndarray:
         """Return the parameters [P] under which the labels are most probable, after at most so many steps of L-BFGS.
         ``likelihood_mC``: the probability of each sample's label, for each class that the sample may truly have."""
+        arranged_mC = np.empty_like(self.outputs_SmC[0])  # has the type and the layout of the outputs
+        arranged_mC[:] = likelihood_mC
 
         def measure_loss(parameters_P: np.ndarray) -> tuple[float, np.ndarray]:
-            probabilities_mC = self._predict_in_fit(parameters_P)
-            joint_mC = probabilities_mC * likelihood_mC
-            of_label_m = joint_mC.sum(1)
-            slopes_mC = probabilities_mC - joint_mC / of_label_m[:, None]
+            probabilities_mC = self.compute_probabilities(parameters_P)
+            posterior_mC = probabilities_mC * arranged_mC
+            of_label_m = posterior_mC.sum(1)
+            posterior_mC /= of_label_m[:, None]
+            slopes_mC = np.subtract(probabilities_mC, posterior_mC, out=probabilities_mC)
             of_states_S = self._sum_products(slopes_mC) * self._unpack(parameters_P)[0]
             of_rest = OF_BIAS * slopes_mC.sum(0), (self.terms_mK.T @ slopes_mC).ravel()
             gradient_P = np.concatenate([[self._of_temperature * of_states_S.sum()], OF_STATE * of_states_S, *of_rest])
@@ -117,14 +130,10 @@ class Calibration:
         return self._minimize(measure_loss, start_P, steps)
 
     def _sum_products(self, slopes_mC: np.ndarray) -> np.ndarray:
-        return np.tensordot(self.outputs_SmC, slopes_mC, 2)
+        return self.outputs_SmC.swapaxes(1, 2).reshape(-1, slopes_mC.size) @ slopes_mC.T.ravel()
 
     def _minimize(self, measure_loss: Loss, start_P: np.ndarray, steps: int) -> np.ndarray:
         return minimize(measure_loss, start_P, jac=True, method="L-BFGS-B", options={"maxiter": steps}).x
-
-    def _predict_in_fit(self, parameters_P: np.ndarray) -> np.ndarray:
-        """Return the probabilities [m, C], rounded as in the fits of stored runs."""
-        return np.exp(log_softmax(self.compute_logits(parameters_P), 1))
 
     def _unpack(self, parameters_P: np.ndarray) -> tuple[np.ndarray, np.ndarray, np.ndarray]:
         """Return weights, bias and matrix. Parameters are in deviations of their priors."""
@@ -136,7 +145,8 @@ class Calibration:
 
 
 class QuickCalibration(Calibration):
-    """Fit the same calibration to many classes: in float32, and in fewer steps, which are preconditioned."""
+    """Fit the same calibration to many classes: by rows, in float32, and in fewer steps, which are preconditioned.
+    (With so few steps, a weak model's confusions of ten classes would pass for wrong labels.)"""
 
     steps_to_converge = 6
     rounds_per_fit = 5
@@ -161,13 +171,10 @@ class QuickCalibration(Calibration):
         if matrix_KC.size:
             logits_mC += self.terms_mK @ matrix_KC
         logits_mC -= logits_mC.max(1, keepdims=True)
-        return np.maximum(logits_mC, LOWEST_LOGIT, out=logits_mC)
+        return logits_mC.clip(LOWEST_LOGIT, 0, out=logits_mC)
 
-    def compute_probabilities(self, parameters_P: np.ndarray) -> np.ndarray:
-        """Return the probabilities [m, C] of the true class."""
-        return normalize_logits(self.compute_logits(parameters_P))
-
-    _predict_in_fit = compute_probabilities
+    def _sum_products(self, slopes_mC: np.ndarray) -> np.ndarray:
+        return np.tensordot(self.outputs_SmC, slopes_mC, 2)
 
     def _minimize(self, measure_loss: Loss, start_P: np.ndarray, steps: int) -> np.ndarray:
         """Precondition L-BFGS by a rough curvature. All samples pull at the weights, but only one class at a bias."""
@@ -186,46 +193,6 @@ class QuickCalibration(Calibration):
 
     def _unpack(self, parameters_P: np.ndarray) -> tuple[np.ndarray, np.ndarray, np.ndarray]:
         return super()._unpack(parameters_P.astype(np.float32))
-
-
-class ColumnCalibration(Calibration):
-    """Fit the same calibration in the same steps, but in float32 and with each class's column in one piece of memory.
-    NumPy is slow along rows of a few classes. (With the fewer steps of QuickCalibration, a weak model's confusions of
-    ten classes pass for wrong labels.)"""
-
-    def select(self, places: np.ndarray) -> ColumnCalibration:
-        """Return some of the samples."""
-        outputs_SCm = self.outputs_SmC[:, places].swapaxes(1, 2).astype(np.float32, order="C")
-        return ColumnCalibration(outputs_SCm.swapaxes(1, 2), self.terms_mK[places].astype(np.float32, order="F"))
-
-    def compute_logits(self, parameters_P: np.ndarray) -> np.ndarray:
-        """Return the logits [m, C], of which each sample's highest is zero."""
-        weights_S, bias_C, matrix_KC = self._unpack(parameters_P.astype(np.float32))
-        logits_Cm = np.tensordot(weights_S, self.outputs_SmC.swapaxes(1, 2), 1)
-        logits_Cm += matrix_KC.T @ self.terms_mK.T
-        logits_Cm += bias_C[:, None]
-        logits_Cm -= logits_Cm.max(0)
-        return np.maximum(logits_Cm, LOWEST_LOGIT, out=logits_Cm).T
-
-    def compute_probabilities(self, parameters_P: np.ndarray) -> np.ndarray:
-        """Return the probabilities [m, C] of the true class."""
-        return normalize_logits(self.compute_logits(parameters_P))
-
-    _predict_in_fit = compute_probabilities
-
-    def fit_parameters(self, start_P: np.ndarray, likelihood_mC: np.ndarray, steps: int) -> np.ndarray:
-        """Fit as the base class does."""
-        return super().fit_parameters(start_P, likelihood_mC.astype(np.float32, order="F"), steps)
-
-    def _sum_products(self, slopes_mC: np.ndarray) -> np.ndarray:
-        return np.tensordot(self.outputs_SmC.swapaxes(1, 2), slopes_mC.T, 2)
-
-
-def normalize_logits(logits_mC: np.ndarray) -> np.ndarray:
-    """Return the softmax of logits whose highest is zero in each row."""
-    probabilities_mC = np.exp(logits_mC)
-    probabilities_mC /= probabilities_mC.sum(1, keepdims=True)
-    return probabilities_mC
 
 
 def scale_terms(terms_mK: np.ndarray, length: float, fitted: int | None = None) -> np.ndarray:

@@ -132,7 +132,7 @@ class Noise:
         (m, C), G = probabilities_mC.shape, len(before.rate_G)
         posterior_mC = before.compute_likelihood(labels_m, group_m)
         posterior_mC *= probabilities_mC
-        posterior_mC /= posterior_mC.sum(1, keepdims=True)
+        posterior_mC /= np.einsum("mC->m", posterior_mC)[:, None]  # sum(1) is slow along a few classes
         has_label_Cm = sparse.csr_array((np.ones(m, posterior_mC.dtype), (labels_m, np.arange(m))), shape=(C, m))
         counts_CC = (has_label_Cm @ posterior_mC).T.astype(float, order="C")
         is_learned_C = measure_recognition(probabilities_mC, labels_m, before.elsewhere_C) >= LEARNED
@@ -153,8 +153,8 @@ class Noise:
         sums_C = self.pairs_CC.sum(1)
         dtype = np.float32 if self.is_quick else np.float64
         rate_GC = np.minimum(self.rate_G[:, None] + added_rate, HIGHEST_RATE / sums_C).astype(dtype)
-        likelihood_mC = self.pairs_CC.T.astype(dtype, order="C")[labels_m]
-        likelihood_mC *= rate_GC[group_m]
+        likelihood_mC = self.pairs_CC.T.astype(dtype, order="C").take(labels_m, 0)
+        likelihood_mC *= rate_GC.take(group_m, 0)
         likelihood_mC[np.arange(len(labels_m)), labels_m] = 1 - rate_GC[group_m, labels_m] * sums_C[labels_m]
         return likelihood_mC
 

@@ -8,6 +8,7 @@ Legend: S states, m samples, R models of one state, D floats a row, C outputs, F
 from __future__ import annotations
 
 from collections.abc import Iterator
+from functools import partial
 
 import numpy as np
 import torch
@@ -31,6 +32,7 @@ from decentralized.workers.evaluation import compute_outputs
 
 COPIES = 5  # of all outputs, at most, while labels are judged
 SHARE_OF_MEMORY = 0.6
+ROWS_IN_BATCH = 1024  # of a table: on fewer, calling a small network takes longer than its arithmetic
 PIECE = 8192  # samples whose features are in float64 at once
 FEWEST_GROUPS = 50  # from which one row of each tells how often labels are wrong
 SMALL_PENALTY, PENALTY_STEP = 0.01, 3
@@ -95,6 +97,8 @@ def collect_outputs(run: CheckedRun, has_test: bool = True, has_early_tests: boo
         raise UsageError(
             f"{C:,} outputs of {m:,} samples do not fit into the memory: check a run with a smaller --max_train."
         )
+    batch_size = ROWS_IN_BATCH if has_rows(job.dataset) else None
+    predict = partial(compute_outputs, job.engine, batch_size=batch_size)
     outputs_SmC = np.zeros((run.moments, m, C), np.float32)
     with bar(run.moments, "checking labels", "model", job.config.quiet) as ticks:
         for moment, rows_RD in zip(range(run.moments), run.read_models(), strict=True):
@@ -104,7 +108,7 @@ def collect_outputs(run: CheckedRun, has_test: bool = True, has_early_tests: boo
                 of_parts = [load_pass(job, rows_RD[0], *part, has_features).outputs_mC.float() for part in parts]
             else:
                 read = parts if has_early_tests or is_final else parts[:2]
-                of_parts = [compute_outputs(job.engine, rows_RD, *part).float().mean(0) for part in read]
+                of_parts = [predict(rows_RD, *part).float().mean(0) for part in read]
             outputs_SmC[moment, : sum(map(len, of_parts))] = torch.cat(of_parts).cpu().numpy()
             ticks.update(1)
     if not np.isfinite(outputs_SmC).all():

@@ -14,7 +14,7 @@ from functools import partial
 import numpy as np
 from scipy.special import softmax
 
-from decentralized.labels.calibration import ColumnCalibration, QuickCalibration
+from decentralized.labels.calibration import Calibration, QuickCalibration
 from decentralized.labels.label_noise import (
     FIRST_RATE,
     MANY_CLASSES,
@@ -47,7 +47,7 @@ def judge_by_one_fit(
     is_label_kC = labels_k[:, None] == np.arange(C)
     centred_SmC = outputs_SmC - outputs_SmC.mean(2, keepdims=True)
     centred_SmC[:, :k] = remove_memorization(centred_SmC[:, :k], is_label_kC, is_trained_k, partial(softmax, axis=1))
-    kind = QuickCalibration if C > MANY_CLASSES else ColumnCalibration
+    kind = QuickCalibration if C > MANY_CLASSES else Calibration
     calibration = kind.of_outputs(centred_SmC, fitted=k)
     fits = fit_both_noises(calibration, labels_k, group_k)
     outputs_mC = centred_SmC.mean(0)

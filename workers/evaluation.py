@@ -79,10 +79,15 @@ def predictions(engine: Engine, rows_RD: Tensor, samples: Samples, ids_m: Tensor
 
 @torch.no_grad()
 def compute_outputs(
-    engine: Engine, rows_RD: Tensor, samples: Samples, ids_m: Tensor, progress: Progress = ignored
+    engine: Engine,
+    rows_RD: Tensor,
+    samples: Samples,
+    ids_m: Tensor,
+    progress: Progress = ignored,
+    batch_size: int | None = None,
 ) -> Tensor:
     """Return the outputs [R, m, C] of models given as rows, in evaluation mode."""
-    return torch.cat(_evaluate(engine, rows_RD, samples, ids_m, None, lambda outputs, _: outputs, progress), 1)
+    return torch.cat(_evaluate(engine, rows_RD, samples, ids_m, batch_size, lambda outputs, _: outputs, progress), 1)
 
 
 def _evaluate(

@@ -13,7 +13,6 @@ from PIL import Image
 from decentralized import check_labels
 from decentralized.data.core.batches import Samples
 from decentralized.labels import label_check, one_fit
-from decentralized.labels.calibration import Calibration, ColumnCalibration
 from decentralized.labels.checked_run import choose_judging_rounds, prepare_check
 from decentralized.labels.label_noise import judge_classes
 from decentralized.labels.one_fit import judge_by_one_fit
@@ -53,18 +52,6 @@ def flip(generator, labels_m, share):
 
 def judge(outputs_SmC, labels_m):
     return judge_by_one_fit(outputs_SmC, labels_m, np.zeros(LEARNED, bool), np.zeros(LEARNED, int))
-
-
-def test_both_calibrations_fit_the_same_probabilities():
-    generator, outputs, true_m = draw_outputs(0, m=300, lead=2)
-    outputs = np.concatenate([outputs, generator.normal(size=outputs.shape).astype(np.float32)])
-    likelihood_mC = 0.02 + 0.88 * np.eye(6)[true_m]
-    probabilities = []
-    for kind in Calibration, ColumnCalibration:
-        calibration = kind.of_outputs(outputs).select(np.arange(300))
-        parameters_P = calibration.fit_parameters(calibration.guess_parameters(true_m), likelihood_mC, steps=40)
-        probabilities.append(calibration.compute_probabilities(parameters_P))
-    np.testing.assert_allclose(*probabilities, atol=0.005)
 
 
 @pytest.mark.fast_cases(1)

@@ -75,6 +75,20 @@ def test_large_data_are_judged_by_a_calibration_on_a_part(monkeypatch):
     assert found.expected_m.sum() == pytest.approx(is_wrong_m.sum(), rel=0.2)
 
 
+def test_float32_fits_the_probabilities_of_float64(monkeypatch):
+    generator, outputs, true_m = draw_outputs(0, m=300, lead=2)
+    outputs = np.concatenate([outputs, generator.normal(size=outputs.shape).astype(np.float32)])
+    likelihood_mC = 0.02 + 0.88 * np.eye(6)[true_m]
+    probabilities = []
+    for most in calibration.MOST_IN_FLOAT64, 0:
+        monkeypatch.setattr(calibration, "MOST_IN_FLOAT64", most)
+        some = Calibration.of_outputs(outputs).select(np.arange(300))
+        parameters_P = some.fit_parameters(some.guess_parameters(true_m), likelihood_mC, steps=40)
+        probabilities.append(some.compute_probabilities(parameters_P))
+    assert [one.dtype for one in probabilities] == [np.float64, np.float32]
+    np.testing.assert_allclose(*probabilities, atol=0.005)
+
+
 def test_constant_outputs_accuse_nobody():
     found = judge(np.zeros((3, 60, 3), np.float32), np.arange(60) % 3)
     assert np.isfinite(found.suspicion_m).all() and not found.is_wrong_m.any() and found.is_unsure
