@@ -7,8 +7,8 @@ from collections.abc import Iterable
 import numpy as np
 from torch import Tensor
 
-from decentralized.data.columns.description import read_column
-from decentralized.data.columns.encoding import decode_row
+from decentralized.data.columns.description import Column, read_column
+from decentralized.data.columns.encoding import write_value
 from decentralized.data.core.arrays import Arrays
 from decentralized.data.readers.tokens import Tokenizer, identify_tokens
 from decentralized.data.tables.table_files import one_line
@@ -44,15 +44,31 @@ def describe_inputs(data: Arrays, inputs_k: Tensor) -> list[str]:
     if data.pictures or inputs_k.shape[1] != 1:
         return [""] * len(inputs_k)
     names = data.reading.get("columns") or [f"x{f}" for f in range(inputs_k.shape[2])]
-    columns = [read_column(one) for one in names]
-    return [join_cells(decode_row(columns, row_F)) for row_F in inputs_k[:, 0].tolist()]
+    return describe_rows(map(read_column, names), inputs_k[:, 0].cpu().numpy())
 
 
-def join_cells(cells: Iterable[str]) -> str:
-    """Return the cells of a row on one line. Read only those that fit, since a row may have thousands."""
-    text = ""
-    for cell in cells:
-        text = f"{text}; {cell}" if text else cell
-        if len(text) > LONGEST and len(line := one_line(text)) > LONGEST:
-            return f"{line[: LONGEST - 1]}…"
-    return one_line(text)
+def describe_rows(columns: Iterable[Column], rows_kF: np.ndarray) -> list[str]:
+    """Return the cells of each row on one line. Read only the columns that fit, since a row may have thousands."""
+    texts = [""] * len(rows_kF)
+    start = 0
+    for column in columns:
+        end = start + len(column.features)
+        beginning = f"{'; ' if start else ''}{one_line(f'{column.name} =')} "
+        values = write_column(column, rows_kF[:, start:end])
+        texts = [f"{text}{beginning}{value}" for text, value in zip(texts, values, strict=True)]
+        if all(len(text) > LONGEST for text in texts):
+            break
+        start = end
+    return [text if len(text) <= LONGEST else f"{text[: LONGEST - 1]}…" for text in texts]
+
+
+def write_column(column: Column, features_kF: np.ndarray) -> list[str]:
+    """Return the value of a column in each row, from its features."""
+    if column.kind == "category":
+        words = [*map(one_line, column.values), "?"]
+        is_word_kW = np.column_stack([features_kF[:, : len(column.values)] == 1, np.ones(len(features_kF), bool)])
+        return [words[place] for place in is_word_kW.argmax(1).tolist()]
+    values = features_kF[:, 0].tolist()
+    if column.kind != "number":
+        return [write_value(column, value) for value in values]
+    return [f"{value:.7g}" if abs(value) < 1e7 else write_value(column, value) for value in values]  # saves calls

@@ -86,6 +86,8 @@ def name_labels(task: Task, labels_m: np.ndarray, classes: Sequence[Any] | None)
 
 def format_cell(value: Any, is_short: bool = False) -> str:
     """Return a cell of the table as text. ``is_short``: each of several values has three digits."""
+    if isinstance(value, str):
+        return value
     if isinstance(value, tuple):
         rounded = (f"{float(f'{one:.3g}'):g}" if is_short and isinstance(one, float) else one for one in value)
         return "; ".join(map(format_cell, rounded))

@@ -218,6 +218,8 @@ def read_record(path: PathLike, *keys: str) -> dict[str, Any]:
 
 def strict_json(obj: Any) -> Any:
     """``obj`` in strict JSON's types; what is not finite is null."""
+    if obj is None or type(obj) in (str, int):  # most values, so they come first
+        return obj
     if isinstance(obj, dict):
         return {key: strict_json(value) for key, value in obj.items()}
     if isinstance(obj, list | tuple):

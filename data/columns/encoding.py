@@ -351,14 +351,3 @@ def write_value(column: Column, value: float, digits: int = 7) -> str:
     if column.kind == "time":
         return "{}:{:02}".format(*divmod(round(60 * value), 60))
     return f"{value:.0f}" if 10**digits <= abs(value) < 1e15 else f"{value:.{digits}g}"
-
-
-def decode_row(columns: Sequence[Column], row_F: Sequence[float]) -> Iterator[str]:
-    """Yield the name and the value of each column, from its features."""
-    start = 0
-    for column in columns:
-        features = list(row_F[start : (start := start + len(column.features))])
-        if column.kind == "category":
-            yield f"{column.name} = {column.values[features.index(1.0)] if 1.0 in features else '?'}"
-        else:
-            yield f"{column.name} = {write_value(column, features[0])}"

@@ -5,6 +5,7 @@ Legend: s training, validation and test samples of the data set, in this order.
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterator
 
 import numpy as np
@@ -29,6 +30,7 @@ def tabulate_cleaned(data: UserData, record: SampleRecord) -> Iterator[list[str]
     verdicts = list_verdicts(record, has_marks=CALLED_WRONG in columns)
     places = {source: place for place, source in enumerate(data.sources)}
     label_places = [k for k, name in enumerate(header) if name.strip() == label]
+    unchanged = RowChange()
     for source, cells in rows:
         place = places.get(source, -1)
         if source in data.given_labels and label_places:
@@ -37,7 +39,7 @@ def tabulate_cleaned(data: UserData, record: SampleRecord) -> Iterator[list[str]
         if place >= len(data.job.dataset.targets_n) and added[CALLED_WRONG] == "True":  # shows an edit of that label
             added["label_reason"] += f"{SUGGESTS}{corrected}"
         reason = "left out" if source in data.removers else (record.removals or {}).get(place, "")
-        remover = data.removers.get(source) or record.changes.get(place, RowChange()).removed_by
+        remover = data.removers.get(source) or record.changes.get(place, unchanged).removed_by
         added |= {"is_removed": str(bool(reason)), "removal_reason": reason, "removed_by": remover}
         yield [*cells, corrected, *(added[column] for column in columns)]
 
@@ -58,7 +60,7 @@ def list_verdicts(record: SampleRecord, has_marks: bool) -> list[RowChange]:
     """Return a verdict for each sample [s]. Among checked rows, one that went before any check has no label."""
     judged = judge_rows(record)
     labels_s, confidence_s = list_corrected_labels(record)
-    verdicts = [RowChange(label=c, probability=p) for c, p in zip(labels_s, confidence_s, strict=True)]
+    verdicts = [RowChange(label=c, probability=p) for c, p in zip(labels_s.tolist(), confidence_s.tolist(), strict=True)]
     for place, verdict in judged.items():
         if verdict.label is not None or (record.has_check and verdict.removal_reason):
             verdicts[place] = verdict
@@ -75,7 +77,7 @@ def describe_label(data: UserData, source: str, verdict: RowChange | None) -> tu
     if is_checked:
         probability = 1.0
     cells = {
-        "corrected_probability": "" if probability is None or np.isnan(probability) else f"{probability:.3f}",
+        "corrected_probability": "" if probability is None or math.isnan(probability) else f"{probability:.3f}",
         "is_checked": str(is_checked),
         CALLED_WRONG: "False",
         "label_reason": "",

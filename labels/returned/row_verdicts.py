@@ -5,6 +5,8 @@ Legend: s training, validation and test samples of the data set, in this order.
 
 from __future__ import annotations
 
+import math
+
 import numpy as np
 import torch
 
@@ -30,14 +32,17 @@ def judge_rows(record: SampleRecord) -> dict[int, RowChange]:
     if not record.has_check:
         return rows
     labels_s, confidence_s = list_corrected_labels(record)
+    labels, confidences = labels_s.tolist(), confidence_s.tolist()  # NumPy is slow with single numbers
+    unchanged = RowChange()
     for row, place in enumerate(record.places_m.tolist()):
-        earlier = rows.get(place, RowChange())
+        earlier = rows.get(place, unchanged)
+        label = labels[place]
         if record.judgement.is_wrong_m[row]:
             reason = describe_rule(record, row)
         else:  # it may be right because an earlier stage has corrected it
-            reason = earlier.label_reason if earlier.label == labels_s[place] else ""
-        probability = None if np.isnan(confidence_s[place]) else float(confidence_s[place])
-        rows[place] = earlier._replace(label=int(labels_s[place]), probability=probability, label_reason=reason)
+            reason = earlier.label_reason if earlier.label == label else ""
+        probability = None if math.isnan(confidences[place]) else confidences[place]
+        rows[place] = RowChange(earlier.removal_reason, earlier.removed_by, label, probability, reason, earlier.given_label)
     return rows
 
 
