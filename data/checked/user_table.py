@@ -130,9 +130,11 @@ def read_as_typed(source: Source) -> tuple[list[str], dict[str, list[str]]]:
     header = list(table.cells)
     read_rows = dict(zip(table.line_R.tolist(), _list_rows(table.cells), strict=True))
     typed_rows = split_lines(table)
-    header_line = max((line for line in typed_rows if line < min(read_rows, default=0)), default=0)
+    first_line = min(read_rows, default=0)
+    header_line = max((line for line in typed_rows if line < first_line), default=0)
     expected = {header_line: header} | read_rows
-    if all(list_filled(typed_rows.get(line, ())) == list_filled(cells) for line, cells in expected.items()):
+    pairs = ((typed_rows.get(line, []), cells) for line, cells in expected.items())
+    if all(typed == read or list_filled(typed) == list_filled(read) for typed, read in pairs):
         header = typed_rows[header_line]
         read_rows = {line: cells for line, cells in typed_rows.items() if line > header_line}
     width = max(map(len, [header, *read_rows.values()]))
