@@ -60,7 +60,8 @@ def list_verdicts(record: SampleRecord, has_marks: bool) -> list[RowChange]:
     """Return a verdict for each sample [s]. Among checked rows, one that went before any check has no label."""
     judged = judge_rows(record)
     labels_s, confidence_s = list_corrected_labels(record)
-    verdicts = [RowChange(label=c, probability=p) for c, p in zip(labels_s.tolist(), confidence_s.tolist(), strict=True)]
+    pairs = zip(labels_s.tolist(), confidence_s.tolist(), strict=True)
+    verdicts = [RowChange(label=c, probability=p) for c, p in pairs]
     for place, verdict in judged.items():
         if verdict.label is not None or (record.has_check and verdict.removal_reason):
             verdicts[place] = verdict

@@ -42,7 +42,7 @@ def judge_rows(record: SampleRecord) -> dict[int, RowChange]:
         else:  # it may be right because an earlier stage has corrected it
             reason = earlier.label_reason if earlier.label == label else ""
         probability = None if math.isnan(confidences[place]) else confidences[place]
-        rows[place] = RowChange(earlier.removal_reason, earlier.removed_by, label, probability, reason, earlier.given_label)
+        rows[place] = earlier._replace(label=label, probability=probability, label_reason=reason)
     return rows
 
 
