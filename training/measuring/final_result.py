@@ -225,10 +225,10 @@ def save_result(
     if is_one_model and is_guessing(data, summary):
         summary["is_guessing"] = True
     stage = RunFolder(run_dir)
-    budget = choose_budget(job, stage, end.epochs)
-    summary |= compare_with_simple_models(job, predicted_m if is_one_model else None, budget)
-    is_comparison_shown = not (stage.is_alone or stage.is_stage2)
-    if is_comparison_shown and "simple_models_left_out" in summary:
+    if job.config.all_simple_models or not stage.is_stage2:  # a pruning shows only those of stage 1
+        budget = choose_budget(job, stage, end.epochs)
+        summary |= compare_with_simple_models(job, predicted_m if is_one_model else None, budget)
+    if "simple_models_left_out" in summary and not stage.is_alone:
         say_once(describe_left_out_models(summary))
     write_model(job, fleet, model_1D, RunFolder(run_dir).model_path)
     if (difference := check_model_file(job, model_1D, RunFolder(run_dir).model_path)) is not None:

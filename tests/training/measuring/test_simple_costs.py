@@ -143,6 +143,8 @@ def test_a_finished_pruning_adds_the_model_to_stage_1(tmp_path, table, costly_tr
     words += ["--pruning_algorithm", "random"]
     assert main_pruned.main(words) == 0
     assert capsys.readouterr().err.count(ADVICE) == 1
+    [pruned] = (tmp_path / "a").glob("stage2_*")
+    assert not read_summary(pruned).keys() & {"simple_models", LEFT_OUT}  # no output of a pruning would show them
     assert main_pruned.main([*words, "--resume", "--all_simple_models"]) == 0
     assert TREES in read_summary(tmp_path / "a" / "stage1")["leads"]
     assert len(read_times(tmp_path / "a")) == 1  # nothing was trained
