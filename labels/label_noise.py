@@ -153,7 +153,7 @@ class Noise:
         sums_C = self.pairs_CC.sum(1)
         dtype = np.float32 if self.is_quick else np.float64
         rate_GC = np.minimum(self.rate_G[:, None] + added_rate, HIGHEST_RATE / sums_C).astype(dtype)
-        likelihood_mC = self.pairs_CC.T.astype(dtype, order="C").take(labels_m, 0)
+        likelihood_mC: np.ndarray = self.pairs_CC.T.astype(dtype, order="C").take(labels_m, 0)
         likelihood_mC *= rate_GC.take(group_m, 0)
         likelihood_mC[np.arange(len(labels_m)), labels_m] = 1 - rate_GC[group_m, labels_m] * sums_C[labels_m]
         return likelihood_mC
