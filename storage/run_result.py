@@ -120,7 +120,7 @@ class Result:
     """The result of a run on the test samples; of several seeds the means, with standard deviations.
 
     others: balanced accuracy and the like, by name
-    workers_N: of each worker's own model
+    workers_N: of each worker's own model, on ``worker_test_samples`` of the test samples
     forecasts: the metric of simple models on the same samples, by name
     leads: the model's metric minus each of these, with a paired interval, where that was recorded
     is_constant: the model, or that of a seed, gives one answer for all test samples
@@ -154,6 +154,7 @@ class Result:
     finetune: Finetuning | None = None
     model_difference: str | None = None
     test_samples: Count = 0
+    worker_test_samples: Count = 0
     owners: list[OwnerResult] = field(default_factory=list)
     own_value: Annotated[Number | None, Key("own_test_{}")] = None
     compared_by: str | None = None

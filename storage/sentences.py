@@ -62,12 +62,21 @@ def describe_workers(result: Result, alone: float | None = None) -> str:
         worst = int(np.nanargmin(values_N) if metric.higher_is_better else np.nanargmax(values_N))
         scale = 1.0 if metric.is_share else max(float(np.nanmax(np.abs(values_N))), 1e-9)
         if float(np.nanmax(values_N) - np.nanmin(values_N)) > DIFFERENT * scale:
-            name = result.worker_names.get(worst)
-            who = f"(worker {worst})" if name is None else f"({shorten_name(name)}, on the test samples of all owners)"
-            parts.append(f"worst worker {metric.format(values_N[worst])} {who}")
+            parts.append(f"worst worker {metric.format(values_N[worst])} ({describe_worker_test(result, worst)})")
     if alone is not None:
         parts.append(f"trained alone, the workers reach {metric.format(alone)} on average on all test samples")
     return "; ".join(parts)
+
+
+def describe_worker_test(result: Result, worker: int) -> str:
+    """Return which worker was tested on which samples. A long test set is too costly for the models of all workers."""
+    is_part = 0 < result.worker_test_samples < result.test_samples
+    samples = "the test samples"
+    if is_part:
+        samples = f"{result.worker_test_samples:,} of the {result.test_samples:,} test samples"
+    if (name := result.worker_names.get(worker)) is not None:
+        return f"{shorten_name(name)}, on {samples} of all owners"
+    return f"worker {worker}, on {samples}" if is_part else f"worker {worker}"
 
 
 def advise_on_workers(result: Result) -> str:
