@@ -40,7 +40,7 @@ from scipy import sparse
 from torch import Tensor
 
 from decentralized.attribution.trajectory import AdamStep, Step, StepAdjoint, Trajectory
-from decentralized.communication.linear_round import KEPT, Coefficient, Line, transposed
+from decentralized.communication.linear_round import KEPT, Coefficient, Line, LinearRound, transposed
 from decentralized.utils.process.devices import send
 
 # PyTorch warns about its sparse tensors, whose matrices here are valid by construction.
@@ -83,6 +83,19 @@ def multiply_transposed(coefficient: Coefficient | None, adjoint_ND: Tensor) -> 
     if adjoint_ND.dim() == 2:
         return matrix_NN @ adjoint_ND
     return torch.stack([matrix_NN @ one_ND for one_ND in adjoint_ND])
+
+
+def multiply_by_applied_weights(around: LinearRound, adjoint_NP: Tensor) -> Tensor:
+    """Return W' times an adjoint, for the weights that a round really applies: W[k, j] is the share of a move of worker
+    j's parameters that its lines pass on to worker k. The move counts wherever they read these parameters, before or
+    after the local steps. So both orders of gossip have the graph's W."""
+
+    def multiply(line: Line, source: str, arriving_NP: Tensor) -> Tensor:
+        return multiply_transposed(line.sources[source], arriving_NP)
+
+    adjoints = transposed((*around.begin, *around.lines), {"rows": adjoint_NP}, multiply)
+    parts = [adjoints[name] for name in ("rows", "before") if name in adjoints]
+    return sum(parts, torch.zeros_like(adjoint_NP))
 
 
 def backpropagate_round_end(step: Step, adjoint: Adjoint, P: int, arrived: Products | None = None) -> Adjoint:

@@ -42,6 +42,7 @@ from functools import partial
 
 import numpy as np
 import torch
+from scipy import sparse
 from torch import Tensor
 
 from decentralized.attribution.adjoint import Adjoint, Products, backpropagate_round_end, backpropagate_step
@@ -146,7 +147,7 @@ METHOD = Method(
     reads_newer=("objective",),
     ticks=lambda trajectory, options: count_ticks(trajectory),
     title="exact derivative (cascade)",
-    limits=Limits(suits_fine_tuning=True),
+    limits=Limits(needs_linear_lines=True, suits_fine_tuning=True),
     memory=lambda options: Memory(5, 8, has_hessians=True, has_states=True, remedy="a lower --memory_gb"),
     score_each=score_each_objective,
 )
@@ -175,15 +176,19 @@ def score_edges(trajectory: Trajectory, target: str = "nodes", progress: Progres
             k, l = (torch.from_numpy(ends.astype(np.int64)) for ends in (receiver, sender))
             arrived: Products = {}
             backpropagate_round_end(step, adjoint, P, arrived)
-            pairs = [(lambda_NP, sent.sources[place]) for place, lambda_NP in arrived.items()]
+            terms = [  # a line may have other weights than the graph
+                (step.round.lines[i].sources[name], lambda_NP, sent.sources[i, name])
+                for (i, name), lambda_NP in arrived.items()
+            ]
             if adjoint.rows_ND.shape[1] > P:
                 mixed = slice(-step.own_floats or None)
-                pairs.append((adjoint.rows_ND[:, P:][:, mixed], sent.statistics_NS[:, mixed]))
-            change_e = torch.zeros(len(k), dtype=torch.float64)  # <lambda_k, x_k - x_l>
-            for lambda_NP, x_NP in pairs:
+                terms.append((step.mixing, adjoint.rows_ND[:, P:][:, mixed], sent.statistics_NS[:, mixed]))
+            helped_e = np.zeros(len(k))
+            for weights_NN, lambda_NP, x_NP in terms:
                 products_NN = (lambda_NP.double() @ x_NP.double().T).cpu()
-                change_e += products_NN[k, k] - products_NN[k, l]
-            rounds.append((receiver * N + sender, W.data[is_edge] * change_e.numpy()))
+                change_e = products_NN[k, k] - products_NN[k, l]  # <lambda_k, x_k - x_l>
+                helped_e += sparse.csr_array(weights_NN).toarray()[receiver, sender] * change_e.numpy()
+            rounds.append((receiver * N + sender, helped_e))
         adjoint, _ = backpropagate_step(trajectory, t, rows_ND, adjoint)
         progress(STEP_BACK)
     edges = np.unique(np.concatenate([edges_e for edges_e, _ in rounds]))

@@ -10,7 +10,7 @@ from functools import partial
 import torch
 from torch import Tensor
 
-from decentralized.attribution.adjoint import multiply_transposed
+from decentralized.attribution.adjoint import multiply_by_applied_weights
 from decentralized.attribution.method import Options, compute_objective
 from decentralized.attribution.trajectory import StoredTrajectory, Trajectory
 from decentralized.utils.influence import (
@@ -46,7 +46,7 @@ def score_centred_pairs(trajectory: StoredTrajectory, objective: str) -> Tensor:
     with allow_sampling(trajectory, 0):
         data_NP = trajectory.shard_gradient(trajectory.final())
     own_NN = torch.eye(trajectory.num_workers, dtype=torch.float64)
-    reach_NN = own_NN + multiply_transposed(trajectory.step(trajectory.num_steps - 1).mixing, own_NN)
+    reach_NN = own_NN + multiply_by_applied_weights(trajectory.step(trajectory.num_steps - 1).round, own_NN)
     products_NN = (data_NP @ centred_NP.T).double().cpu()
     return sum_rates(trajectory) * reach_NN * products_NN / trajectory.shard_sizes_N[:, None]
 

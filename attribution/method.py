@@ -88,6 +88,7 @@ class Limits(NamedTuple):
     suits_fine_tuning: bool = False  # a short one, also of a network with ReLU
     is_influence: bool = True  # its scores estimate an effect on the model
     has_ties: bool = False  # most of its scores are equal
+    needs_linear_lines: bool = False  # it goes back through the mixing, where others only replay a Nonlinear line
 
 
 @dataclass(frozen=True)

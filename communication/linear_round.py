@@ -36,6 +36,10 @@ from decentralized.utils.errors import UsageError, nearest
 
 Coefficient: TypeAlias = float | np.ndarray | sparse.csr_array
 KEPT = {"before": "rows", "momentum_before": "momentum"}  # what is kept from the start of a round, and of what
+NOT_LINEAR = (
+    "dice, cascade and --edges need rounds that mix linearly, but the algorithm has a Nonlinear line: score by if, "
+    "kfac or delete."
+)
 
 
 @dataclass(frozen=True, eq=False, init=False)
@@ -56,11 +60,16 @@ class Line:
 
 @dataclass(frozen=True, eq=False)
 class Nonlinear:
-    """Set ``target`` to ``function(fleet, target)``. Scoring methods cannot differentiate such a line."""
+    """Set ``target`` to ``function(fleet, target)``. DICE and ``cascade`` cannot differentiate such a line.
+
+    The function gets a row for each worker of one training, and returns a new tensor of that shape. With ``is_local``,
+    it treats each row by itself, and gets just the rows that the fleet holds.
+    """
 
     target: str
     function: Callable[[Any, Tensor], Tensor]
     sources: Mapping[str, Coefficient] = field(default_factory=dict)
+    is_local: bool = False
 
 
 Lines = tuple[Line | Nonlinear, ...]
@@ -128,7 +137,7 @@ def transposed(
         if arriving is None:
             continue
         if isinstance(line, Nonlinear):
-            raise ValueError(f"the adjoint of the line of '{line.target}' is not written")
+            raise UsageError(NOT_LINEAR)
         for name in line.sources:
             part = times(line, name, arriving)
             adjoints[name] = adjoints[name] + part if name in adjoints else part

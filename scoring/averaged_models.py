@@ -6,13 +6,16 @@ Legend: N workers, D floats a row.
 from __future__ import annotations
 
 from collections.abc import Iterator
+from typing import TYPE_CHECKING
 
 from torch import Tensor
 
-from decentralized.scoring.recorded_run import RecordedRun
 from decentralized.training.protocols import load_protocol
 from decentralized.training.storage import checkpoint
 from decentralized.workers.worker_vision import Fleet
+
+if TYPE_CHECKING:
+    from decentralized.scoring.recorded_run import RecordedRun
 
 
 def space_rounds(run: RecordedRun, count: int) -> list[int]:

@@ -18,15 +18,16 @@ from torch import Tensor, nn
 from torch.utils._python_dispatch import TorchDispatchMode
 
 from decentralized.attribution.method import Options, get_limits, load_method
+from decentralized.communication.linear_round import NOT_LINEAR
 from decentralized.networks.architectures.smooth import ENLARGED, has_batch_norm
 from decentralized.scoring import formulas, own_methods
 from decentralized.training.core.data_split import load_data
 from decentralized.training.core.prepared_job import Job
-from decentralized.training.protocols import find_derivative_obstacle, load_protocol
+from decentralized.training.protocols import find_derivative_obstacle, has_nonlinear_lines, load_protocol
 from decentralized.utils.config.network_kinds import SMOOTH_NETWORKS, is_fine_tuning
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.errors import UsageError
-from decentralized.utils.registry import AUTO, DEEP_METHOD, EXACT_METHOD, INFLUENCE, NETWORKS, is_of_user
+from decentralized.utils.registry import DEEP_METHOD, EXACT_METHOD, INFLUENCE, NETWORKS, is_of_user
 
 SMOOTH = 0.3  # below it the LDS of cascade was mostly below 0.8, above it mostly above
 KINKS = {"relu", "relu_", "leaky_relu", "leaky_relu_", "hardtanh", "hardtanh_", "max_pool2d_with_indices"}
@@ -66,7 +67,7 @@ def needs_derivative(config: PruningConfig) -> bool:
         return True
     limits = [load_method(method).limits for method in list_named_methods(config)]
     if config.only_prunes and set(list_named_methods(config)) <= {"random"}:
-        return config.train_ratio == AUTO  # which takes its count from IF
+        return False
     return any(limit.needs_derivative for limit in limits) or not any(limit.is_influence for limit in limits)
 
 
@@ -87,10 +88,25 @@ def find_scoring_obstacle(job: Job, summary: Mapping[str, Any], run_dir: Path) -
 
 
 def check_derivative(config: PruningConfig) -> None:
-    """Refuse a training that cannot be differentiated, and name the method that does without."""
+    """Refuse a training that cannot be differentiated, and name the methods that do without."""
     if obstacle := find_derivative_obstacle(config):
-        advice = "" if excludes_all_methods(config) else " The method kfac needs only the final model."
+        advice = "" if excludes_all_methods(config) else " The methods if and kfac need only the final model."
         raise UsageError(obstacle + advice)
+
+
+def can_follow_mixing(config: PruningConfig, method: str, job: Job | None) -> bool:
+    """Tell whether a method can replay or differentiate what it needs of the rounds. Only a job shows their lines."""
+    limits = load_method(method).limits
+    if limits.needs_derivative and find_derivative_obstacle(config):
+        return False
+    return not (limits.needs_linear_lines and job is not None and has_nonlinear_lines(job))
+
+
+def check_lines(config: PruningConfig, job: Job) -> None:
+    """Refuse a command that would go back through a nonlinear line."""
+    limits = [load_method(method).limits for method in list_named_methods(config)]
+    if (config.edges or any(limit.needs_linear_lines for limit in limits)) and has_nonlinear_lines(job):
+        raise UsageError(NOT_LINEAR)
 
 
 def check_method(config: PruningConfig, method: str) -> None:
@@ -114,7 +130,7 @@ def choose_explainer(config: PruningConfig, job: Job, doubt: Callable[[str], str
     """Return the method of ``--explain``. ``doubt`` gives the reason to distrust a method, if there is one."""
     if config.explains_by:
         return config.explains_by
-    is_impossible = find_derivative_obstacle(config) or not job.samples.task.has_second_derivative
+    is_impossible = not can_follow_mixing(config, EXACT_METHOD, job) or not job.samples.task.has_second_derivative
     return DEEP_METHOD if is_impossible or doubt(EXACT_METHOD) else EXACT_METHOD
 
 

@@ -27,6 +27,7 @@ from decentralized.attribution.trajectory import AdamStep, LastLayer, Sent, Step
 from decentralized.data.core.batches import Samples
 from decentralized.networks import head
 from decentralized.networks.own_outputs import scale_head
+from decentralized.scoring.averaged_models import find_final_model, is_plain
 from decentralized.scoring.training_draw import draw_training_samples
 from decentralized.storage.tensor_files import Unfinished
 from decentralized.training.core.final_pass import attach_network, compute_pass, load_pass
@@ -510,7 +511,10 @@ class RecordedRun:
         """The last linear layer of the model that is this average of the final rows."""
         samples, task, objective = self.job.samples, self.job.samples.task, self.objective_samples.task
         final_ND = self.final()  # may be replayed, hence not inside no_grad
-        if (weights_N == weights_N[0]).all():
+        is_mean = bool((weights_N == weights_N[0]).all())
+        if is_mean and self.num_steps and not is_plain(self):  # a server holds the model, or it leaves out bad workers
+            row_D = find_final_model(self, "consensus")[0]
+        elif is_mean:
             row_D = sum(final_ND) / len(final_ND)  # the bits of Fleet.consensus, whose pass the label check shares
         else:
             row_D = (send(weights_N, final_ND.device).to(final_ND)[:, None] * final_ND).sum(0)

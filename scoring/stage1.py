@@ -27,9 +27,11 @@ from decentralized.scoring import own_methods, scoring_needs
 from decentralized.scoring.judge_features import open_network, read_full_images
 from decentralized.scoring.known_judges import recognize_judge
 from decentralized.scoring.method_limits import (
+    can_follow_mixing,
     check_classes,
     check_derivative,
     check_explainer,
+    check_lines,
     describe_missing_steps,
     find_scoring_obstacle,
     list_named_methods,
@@ -189,7 +191,7 @@ def open_stage1(config: PruningConfig, introduce: Introduce | None = None, is_re
     if obstacle and (needs_derivative(config) or not config.only_explains):
         raise UsageError(obstacle)
     objective = choose_objective(found.config, found.job)
-    config = dataclasses.replace(select_methods(found.config), objective=objective)
+    config = dataclasses.replace(select_methods(found.config, found.job), objective=objective)
     job = dataclasses.replace(found.job, objective=objective)
     warn_of_small_validation(config, job)
     run = RecordedRun(job, summary["rounds"], run_dir, config.memory_gb * 1e9, is_differentiated=False)
@@ -325,6 +327,7 @@ def run_stage1(
 
     def check_job(job: Job) -> None:
         check_continuation(config, job)
+        check_lines(select_methods(config, job), job)
         scoring_needs.check_command_memory(config, job)
         if config.check_with and config.stage == 2:  # it may fail, which must show before the training
             open_network(config.check_with, read_full_images(job.config, job.dataset))
@@ -369,16 +372,18 @@ def check_scorable(config: PruningConfig) -> None:
         )
 
 
-def select_methods(config: PruningConfig) -> PruningConfig:
+def select_methods(config: PruningConfig, job: Job | None = None) -> PruningConfig:
     """Return the configuration with the methods that can score the algorithm of its run: all but those that need local
     steps, where there are none. Raises :class:`UsageError` where one of these was chosen. A user's method that prunes
-    is compared with the usual ones."""
+    is compared with the usual ones. A comparison leaves out those of them that cannot follow the mixing."""
     has_steps, asked, first = load_protocol(config).has_steps, config.methods, config.prunes_by or "noprune"
 
     def is_fit(name: str) -> bool:
         return has_steps or name == "noprune" or not load_method(name).needs_steps
 
     if asked == PruningConfig.methods:
+        if config.audit or config.sweep:
+            asked = tuple(name for name in asked if can_follow_mixing(config, name, job))
         is_compared = is_of_user(INFLUENCE, first) and (config.audit or bool(config.sweep))
         asked = tuple(dict.fromkeys((*filter(is_fit, asked), *[first] * is_compared)))
     if unfit := [name for name in (first, *asked) if not is_fit(name)]:

@@ -36,7 +36,12 @@ import torch
 from torch import Tensor, nn
 
 from decentralized.attribution import if_variants
-from decentralized.attribution.adjoint import Adjoint, backpropagate_step, compute_gradient_adjoint, multiply_transposed
+from decentralized.attribution.adjoint import (
+    Adjoint,
+    backpropagate_step,
+    compute_gradient_adjoint,
+    multiply_by_applied_weights,
+)
 from decentralized.attribution.if_variants import ConvergenceWarning
 from decentralized.attribution.method import (
     Limits,
@@ -104,7 +109,7 @@ IF = Method(
     reads_newer=("if_backend", "objective"),
     needs_steps=True,
     title="influence function (if)",
-    limits=Limits(needs_converged_layer=True),
+    limits=Limits(needs_derivative=False, needs_converged_layer=True),
     memory=lambda options: None,
 )
 
@@ -304,7 +309,7 @@ DICE = Method(
     is_batched=True,
     needs_steps=True,
     title="DICE (dice)",
-    limits=Limits(needs_short_training=True),
+    limits=Limits(needs_linear_lines=True, needs_short_training=True),
     memory=estimate_dice_memory,
 )
 
@@ -442,7 +447,8 @@ DELETE = Method(
 # 2. Only late models count, and all alike. R, the sum of the rates of all steps, replaces lr_t and Adam's derivative.
 #    It only keeps the published scale.
 # 3. These are models that every run stores, so nothing is replayed. DICE takes the workers' final models for both
-#    x^t and x^{t+1}, and the last round's W. Delete takes both gradients at the averaged model.
+#    x^t and x^{t+1}, and as W the weights that the last round has applied. Delete takes both gradients at the averaged
+#    model.
 #
 # Point 2 brings most of the gain if the rate decays. Single predictions, real owners and payments keep the
 # published formulas. So does a method whose hops, rounds or checkpoints a flag changes.
@@ -468,7 +474,7 @@ def score_by_centred_dice(trajectory: StoredTrajectory, options: Options, progre
     """Return what a step on each sample would do to the final models of its worker and of the neighbours."""
     own_NP = centre_final_gradients(trajectory, options)
     progress(1)
-    passed_on_NP = multiply_transposed(trajectory.step(trajectory.num_steps - 1).mixing, own_NP)
+    passed_on_NP = multiply_by_applied_weights(trajectory.step(trajectory.num_steps - 1).round, own_NP)
     products_n = trajectory.sample_products(trajectory.final(), own_NP + passed_on_NP).double().cpu()
     progress(1)
     return products_n * weigh_samples(trajectory, sum_rates(trajectory))

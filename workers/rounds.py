@@ -93,10 +93,28 @@ def _computed(
     last = max((i for i, line in enumerate(lines) if line.target == "rows"), default=None)
     for i, line in enumerate(lines):
         if isinstance(line, Nonlinear):
-            at[line.target] = line.function(fleet, at[line.target])
+            at[line.target] = _apply_function(fleet, line, at[line.target])
         else:
             at[line.target] = _sum(fleet, line, at, rows_RP if i == last else None)
     return at
+
+
+def _apply_function(fleet: Fleet, line: Nonlinear, source_RP: Tensor) -> Tensor:
+    """Return the target of a nonlinear line. Its function sees neither the replicas of an audit, nor processes."""
+    if line.is_local:
+        return line.function(fleet, source_RP)
+    targets = []
+    for here in source_RP.tensor_split(fleet.replicas):
+        source_NP = fleet.gather_rows(here)
+        target_NP = line.function(fleet, source_NP)
+        if not isinstance(target_NP, Tensor) or target_NP.shape != source_NP.shape:
+            raise UsageError(
+                f"the function of Nonlinear('{line.target}') must return a tensor of the shape that it gets, "
+                f"{list(source_NP.shape)}."
+            )
+        block = fleet.block_of(len(target_NP))
+        targets.append(target_NP[block.start : block.stop])
+    return torch.cat(targets)
 
 
 def _sum(fleet: Fleet, line: Line, at: dict[str, Tensor], result: Tensor | None = None) -> Tensor:

@@ -349,6 +349,10 @@ class Fleet:
         """The rows of all workers [N, D], of one replica."""
         return self.rows_RD
 
+    def gather_rows(self, source: Tensor) -> Tensor:
+        """Return a matrix of one replica with the rows of all workers, wherever they live."""
+        return source
+
     def isolate(self, loss_R: Tensor) -> None:
         """Isolate every worker whose loss or row is not finite. It trains no more, and the others ignore it."""
         sound_R = self.collect(loss_R.isfinite() & self.rows_RD.isfinite().all(1))

@@ -47,6 +47,7 @@ MAIN_OBJECTS = {
 BUILDING_BLOCKS = {
     "decentralized.attribution.harm.find_harmful_samples": "",
     "decentralized.communication.linear_round.Line": "__init__",
+    "decentralized.communication.linear_round.Nonlinear": "",
     "decentralized.data.core.arrays.Arrays": (
         "inputs_n targets_n test_inputs_m test_targets_m task sources owners vocabulary"
     ),

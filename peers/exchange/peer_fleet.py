@@ -59,6 +59,10 @@ class PeerFleet(ShardedFleet):
         """Return the own value in every owner's place: losses are not sent."""
         return values_R.expand(self.num_workers, *values_R.shape[1:])
 
+    def gather_rows(self, source: Tensor) -> Tensor:
+        """Refuse, because an owner gets only the rows of its neighbours."""
+        raise UsageError("a team cannot train with a Nonlinear line, which reads the rows of all owners: use Line.")
+
     # ---- products -------------------------------------------------------------------------------
 
     def mix_into(self, matrix: sparse.csr_array, source: Tensor, target: Tensor) -> None:

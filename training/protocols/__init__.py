@@ -35,7 +35,7 @@ from scipy import sparse
 from torch import Tensor
 
 from decentralized.attribution.trajectory import Step
-from decentralized.communication.linear_round import Line, LinearRound, Lines, check_sources
+from decentralized.communication.linear_round import Line, LinearRound, Lines, Nonlinear, check_sources
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.protocols.links import average_without, is_final_average
 from decentralized.training.protocols.round_lengths import RoundLengths
@@ -291,7 +291,18 @@ def find_derivative_obstacle(config: Config) -> str | None:
             "--dp_noise."
         )
     reason = load_protocol(config).not_linear(config)
-    return None if reason is None else f"influence methods need rounds that mix linearly: {reason}."
+    return None if reason is None else f"most influence methods need rounds that mix linearly: {reason}."
+
+
+def has_nonlinear_lines(job: Job) -> bool:
+    """Tell whether a user's algorithm plans a ``Nonlinear`` line for its first rounds or its last one. Other rounds,
+    and plans that wait for ``decide``, are refused when a method meets them."""
+    protocol = load_protocol(job.config)
+    if not is_of_user(PROTOCOLS, job.config.protocol) or getattr(type(protocol), "decide", None) is not Protocol.decide:
+        return False
+    rounds = range(protocol.rounds(job))
+    plans = (protocol.plan(job, r).linear for r in (*rounds[:10], *rounds[-1:]))
+    return any(isinstance(line, Nonlinear) for around in plans for line in (*around.begin, *around.lines))
 
 
 def check_differentiable(config: Config) -> None:

@@ -358,7 +358,7 @@ class Choco(Gossip):
         gamma, compressor = job.config.consensus_step, self.compressor(job)
         compress: Lines = ()
         if compressor.kind != "none":
-            compress = (Nonlinear("change", lambda fleet, change: compressor(fleet, change, r)),)
+            compress = (Nonlinear("change", lambda fleet, change: compressor(fleet, change, r), is_local=True),)
         return (
             Line("change", rows=1, known=-1),
             *compress,

@@ -231,7 +231,7 @@ class ShardedFleet(Fleet):
             self._average(matrix, source, target)
         elif square and is_dense(matrix):
             receivers = np.arange(self.owned.start, self.owned.stop)
-            mix_rows(self.engine, matrix, self._gather_rows(source), target, receivers)
+            mix_rows(self.engine, matrix, self.gather_rows(source), target, receivers)
         else:
             self._exchange(matrix, source, target)
 
@@ -247,14 +247,14 @@ class ShardedFleet(Fleet):
         self.crossed_bytes += 2 * (self.among.world - 1) * total_D.nbytes // self.among.world
         target[:] = total_D
 
-    def _gather_rows(self, source: Tensor) -> Tensor:
+    def gather_rows(self, source: Tensor) -> Tensor:
         """All rows [N, D] on every process."""
         self.crossed_bytes += (self.among.world - 1) * source.nbytes
         return self.collect(source)
 
     def all_rows(self) -> Tensor:
         """Those of all processes."""
-        return self._gather_rows(self.rows_RD)
+        return self.gather_rows(self.rows_RD)
 
     def _exchange(self, matrix: sparse.csr_array, source: Tensor, target: Tensor) -> None:
         """Neighbours only: send boundary rows, mix the interior meanwhile, then the boundary."""

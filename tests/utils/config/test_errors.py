@@ -210,7 +210,8 @@ def test_a_bad_cluster_is_refused_before_stage_1(cluster, tmp_path, capsys):
 
 
 def test_a_protocol_that_cannot_be_scored_is_refused_before_stage_1(tmp_path, capsys):
-    assert "fedasync" in refused(capsys, main_pruned.main(arguments(tmp_path, "--protocol", "fedasync")))
+    flags = "--protocol", "fedasync", "--pruning_algorithm", "dice"
+    assert "fedasync" in refused(capsys, main_pruned.main(arguments(tmp_path, *flags)))
 
 
 @pytest.mark.parametrize("folder", ["nowhere", "file", "empty"])
