@@ -432,6 +432,7 @@ class Run:
         Otherwise the predicted class is.
 
         The default ``method`` is "cascade" where that is reliable, and otherwise "kfac". The table's ``attrs`` name it.
+        For each prediction, ``attrs["workers"]`` lists the sum of the scores of all samples of each worker.
         """
         is_replayed = not reads_last_model(method, flags)
         with self._opened(ask_for_explanation(method, drop_other_jobs(flags)), is_replayed) as stage1:
@@ -446,6 +447,7 @@ class Run:
         table = pd.DataFrame(rows, columns=["query", "predicted", "sample", "score", "label", "worker"])
         owners = {"owner": table["worker"].map(dict(enumerate(record["owners"])))} if "owners" in record else {}
         table.attrs = {name: record[name] for name in ("method", "quantity")}
+        table.attrs["workers"] = {one["query"]: one["workers"] for one in record["queries"]}
         return table.assign(**list_values(record), **owners)
 
     def prune(self, method: Any = None, *, keep: Share = 0.85, **flags: Any) -> Run:
