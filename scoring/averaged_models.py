@@ -6,16 +6,12 @@ Legend: N workers, D floats a row.
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import TYPE_CHECKING
 
 from torch import Tensor
 
+from decentralized.scoring.recorded_run import RecordedRun
 from decentralized.training.protocols import load_protocol
-from decentralized.training.storage import checkpoint
 from decentralized.workers.worker_vision import Fleet
-
-if TYPE_CHECKING:
-    from decentralized.scoring.recorded_run import RecordedRun
 
 
 def space_rounds(run: RecordedRun, count: int) -> list[int]:
@@ -27,7 +23,7 @@ def space_rounds(run: RecordedRun, count: int) -> list[int]:
 def read_models(run: RecordedRun, count: int, target: str) -> Iterator[Tensor]:
     """Yield the model [1, D] after each round of :func:`space_rounds`."""
     earlier = space_rounds(run, count)[:-1]
-    if is_plain(run):  # a replay can begin at the nearest snapshot
+    if run.is_plain:  # a replay can begin at the nearest snapshot
         for _, rows_ND in run.forwards(run.first_step[done] for done in earlier):
             yield average_rows(rows_ND, target)
     elif earlier:
@@ -37,20 +33,9 @@ def read_models(run: RecordedRun, count: int, target: str) -> Iterator[Tensor]:
 
 def find_final_model(run: RecordedRun, target: str) -> Tensor:
     """Return the model [1, D] at the end of the run."""
-    if is_plain(run) or not run.num_steps:
+    if run.is_plain or not run.num_steps:
         return average_rows(run.final(), target)
-    if run.run_dir is None:
-        return next(replay_rounds(run, [run.rounds], target))
-    final = checkpoint.read_round(run.run_dir / checkpoint.FOLDER, run.rounds, run.job.identity["digest"])
-    fleet = run.job.make_fleet(run.job.sample_weights_n[None])
-    checkpoint.restore(fleet, final.tensors)
-    fleet.isolated = set(final.state.get("isolated", ()))
-    return select_model(run, fleet, target)
-
-
-def is_plain(run: RecordedRun) -> bool:
-    """Tell whether the run's model is the mean of all workers: no server holds it, and no worker is left out."""
-    return run.is_stepwise and run.job.config.on_bad_worker != "isolate"
+    return select_model(run, run.restore_final_fleet(), target)
 
 
 def replay_rounds(run: RecordedRun, rounds: list[int], target: str) -> Iterator[Tensor]:

@@ -27,7 +27,6 @@ from decentralized.attribution.trajectory import AdamStep, LastLayer, Sent, Step
 from decentralized.data.core.batches import Samples
 from decentralized.networks import head
 from decentralized.networks.own_outputs import scale_head
-from decentralized.scoring.averaged_models import find_final_model, is_plain
 from decentralized.scoring.training_draw import draw_training_samples
 from decentralized.storage.tensor_files import Unfinished
 from decentralized.training.core.final_pass import attach_network, compute_pass, load_pass
@@ -507,13 +506,31 @@ class RecordedRun:
         factor_N = send((self.shard_sizes_N / DRAWN).clamp(min=1), rows_ND.device)
         return self.derivatives.shard_gradient(rows_ND, samples, drawn, weights_n).mul_(factor_N[:, None])
 
+    @property
+    def is_plain(self) -> bool:
+        """Tell whether the run's model is the mean of all workers: no server holds it, and no worker is left out."""
+        return self.is_stepwise and self.job.config.on_bad_worker != "isolate"
+
+    def restore_final_fleet(self) -> Fleet:
+        """Return the workers and the algorithm's state at the end of the run. A run without a folder trains again."""
+        fleet = self.job.make_fleet(self.job.sample_weights_n[None])
+        if self.run_dir is None:
+            for event in self._protocol.run(fleet, self.job):
+                if event.done >= self.rounds:
+                    break
+            return fleet
+        final = checkpoint.read_round(self.run_dir / checkpoint.FOLDER, self.rounds, self.job.identity["digest"])
+        checkpoint.restore(fleet, final.tensors)
+        fleet.isolated = set(final.state.get("isolated", ()))
+        return fleet
+
     def last_layer(self, weights_N: Tensor) -> LastLayer:
         """The last linear layer of the model that is this average of the final rows."""
         samples, task, objective = self.job.samples, self.job.samples.task, self.objective_samples.task
         final_ND = self.final()  # may be replayed, hence not inside no_grad
         is_mean = bool((weights_N == weights_N[0]).all())
-        if is_mean and self.num_steps and not is_plain(self):  # a server holds the model, or it leaves out bad workers
-            row_D = find_final_model(self, "consensus")[0]
+        if is_mean and self.num_steps and not self.is_plain:
+            row_D = self._protocol.model(self.restore_final_fleet())[0]
         elif is_mean:
             row_D = sum(final_ND) / len(final_ND)  # the bits of Fleet.consensus, whose pass the label check shares
         else:

@@ -34,6 +34,8 @@ def test_an_explanation_has_the_ends_of_the_whole_matrix(run, method):
     matrix = run.influence(np.array([4, 2]), method=method)
     assert matrix.index.tolist() == ["test 4", "test 2"] and matrix.iloc[0].isna().equals(run.scores("kfac").isna())
     table = run.explain([4], method=method)
+    sums = table.attrs.pop("workers")["test 4"]
+    assert sum(sums) == pytest.approx(matrix.loc["test 4"].sum(), abs=1e-4 * matrix.loc["test 4"].abs().sum())
     assert table.attrs == matrix.attrs == {"method": method, "quantity": "margin" if method == "kfac" else "loss"}
     assert table["sample"][:5].tolist() == matrix.loc["test 4"].nlargest(5).index.tolist()
 
