@@ -26,6 +26,7 @@ from typing import Any
 from decentralized.pruning.choosing.kept_samples import select_kept_samples
 from decentralized.pruning.choosing.ratio_choice import choose_ratio
 from decentralized.pruning.jobs.correcting import clean_labels
+from decentralized.pruning.jobs.dropped_workers import drop_workers
 from decentralized.pruning.jobs.inspections import check_command, inspect_stage1
 from decentralized.pruning.jobs.publishing import publish_run
 from decentralized.pruning.jobs.scoring_only import print_stage1
@@ -67,6 +68,8 @@ def run(config: PruningConfig) -> dict[str, Any]:
     # 1. Stage 1: train on all samples, or open that run if it is finished.
     stage1 = open_stage1(config, introduce_pruning, is_replayed=needs_training(config))
     results = inspect_stage1(stage1)  # --audit, --sweep, --edges and --explain
+    if config.drop_workers:
+        results |= drop_workers(stage1)
     if method := config.prunes_by:  # --pruning_algorithm, by default if
         share, tried_shares = choose_ratio(stage1, method) if config.chooses else (config.train_ratio, None)
 

@@ -12,4 +12,5 @@ IF, DICE and Delete are in utils/influence.py.
     kronecker.py    its curvature, with column_moments.py
     own_scores.py   what a user's method returns, as a score for each sample
     harm.py         the test of which samples harm the validation set, on arrays
+    worker_harm.py  the verdict on which workers harm the others, on sums
 """

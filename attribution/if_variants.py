@@ -27,6 +27,7 @@ import copy
 import dataclasses
 import math
 import warnings
+from collections.abc import Callable
 from typing import Any
 
 import torch
@@ -116,17 +117,30 @@ def score_with_gauss_newton(layer: LastLayer, regularization: float | None = Non
         nn.functional.pad(features_mF.double(), (0, ones), value=1.0)
         for features_mF in (layer.train_features, layer.val_features)
     )
+    V_CA = layer.val_residuals.double().T @ val_vA / len(val_vA)
+    solved_CA = fit_gauss_newton(layer, regularization)(V_CA)
+    return (layer.train_residuals.double() * (train_nA @ solved_CA.T)).sum(1) / len(train_nA)
+
+
+@torch.no_grad()
+def fit_gauss_newton(layer: LastLayer, regularization: float | None = None) -> Callable[[Tensor], Tensor]:
+    """Return the function that multiplies a gradient [C, A] by (G + delta I)^-1."""
+    train_nA = nn.functional.pad(layer.train_features.double(), (0, int(layer.head.bias is not None)), value=1.0)
     n, A = train_nA.shape
     assert layer.train_curvatures is not None
-    V_CA = layer.val_residuals.double().T @ val_vA / len(val_vA)
     G_CAA = [(train_nA * h_n[:, None]).T @ train_nA / n for h_n in layer.train_curvatures.double().unbind(1)]
     mean_eigenvalue = float(sum(G_AA.trace() for G_AA in G_CAA)) / (len(G_CAA) * A)
     delta = DAMPING * mean_eigenvalue if regularization is None else regularization
     eye_AA = torch.eye(A, dtype=torch.float64, device=train_nA.device)
-    solved_CA = torch.stack(
-        [torch.linalg.solve(G_AA + delta * eye_AA, V_A) for G_AA, V_A in zip(G_CAA, V_CA, strict=True)]
-    )
-    return (layer.train_residuals.double() * (train_nA @ solved_CA.T)).sum(1) / n
+    factors = []
+    while G_CAA:  # each block gives way to its factors, which are as large
+        factors.append(torch.linalg.lu_factor(G_CAA.pop(0) + delta * eye_AA))
+
+    def solve(gradient_CA: Tensor) -> Tensor:
+        pairs = zip(factors, gradient_CA, strict=True)
+        return torch.stack([torch.linalg.lu_solve(*factor, row_A[:, None])[:, 0] for factor, row_A in pairs])
+
+    return solve
 
 
 @torch.no_grad()

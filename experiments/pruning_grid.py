@@ -38,7 +38,9 @@ from decentralized.utils.user_code import parse_options
 from decentralized.visualization.experiment_page import choose_record_path, publish_experiment
 
 WITHIN_CELL = ("train_ratio", "pruning_algorithm", "selection")  # flags whose values share a stage 1
-OTHER_JOBS = ("sweep", "choose_ratio", "audit", "smoothness", "edges", "explain", "wrong_labels", "compare_alone")
+OTHER_JOBS = (
+    "sweep", "choose_ratio", "audit", "smoothness", "edges", "explain", "wrong_labels", "drop_workers", "compare_alone",
+)  # fmt: skip
 
 
 @dataclass(frozen=True)

@@ -160,6 +160,8 @@ class SampleRecord:
                 reasons[i] = "harmful"
             elif method == "drop" or (selection.has_label_check and self.is_wrong_n[i]):
                 reasons[i] = "wrong label"
+            elif method == "drop_workers":
+                reasons[i] = "worker dropped"
             else:
                 reasons[i] = "at random" if method == "random" else "beyond the share"
         return replace(self, removals=reasons)

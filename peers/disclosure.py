@@ -36,12 +36,14 @@ OPEN_IN_PRUNING = (
     "your flags",
     "whether you gave validation samples, and whether you have scores",
     "how many samples you keep, which under 'auto' tells how many seem harmful or wrong",
+    "the sum of your samples' scores and its variance, which tell whether your data harm the others",
     "from the first owner, the eigenvectors of a total that all know",
 )
 FOR_VERDICT = "whether your checked samples seem picked; your test samples and hits by class, and your AUROC"
 MASKED_IN_PRUNING = (
     "the two factors and the diagonal of the last layer's curvature, on your training samples",
-    "that layer's gradient on your validation samples, and on each of five to ten folds of them",
+    "that layer's gradient on your validation samples, and on each of five to ten folds of them, for the loss and "
+    "for the error",
     "the norms of these sums",
     "how many validation samples of each class you have, and how many of them the model recognizes",
     "how many of your samples seem harmful, also under random signs, and the total size of their influences",

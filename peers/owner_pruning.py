@@ -31,6 +31,7 @@ from decentralized.peers.learning.team_scores import score_own_samples
 from decentralized.peers.owner_run import OwnerRun
 from decentralized.peers.owner_state import SentSums
 from decentralized.peers.pruning import own_choice, team_judge
+from decentralized.peers.pruning.harmful_owners import publish_harmful_owners
 from decentralized.peers.pruning.own_choice import Selection
 from decentralized.peers.pruning.own_labels import PICTURE, clean_own_labels, publish_own_check
 from decentralized.peers.pruning.pruned_training import derive_job, plan_trainings, share_kept_counts, train_pruned
@@ -190,6 +191,7 @@ def run_pruning(owner: OwnerRun, pruning: Pruning, requests: Mapping[int, Reques
             pool.enter(find_phase(owner, INFLUENCE))
             scores_m = influence.score_samples() if cascade_m is None else cascade_m
             selection = own_choice.select_own_samples(pruning, stage1, model_1D, scores_m, influence, check)
+            selection.notes.extend(publish_harmful_owners(job, influence, selection.has_picked_checks, owner.run))
         else:
             assert check is not None
             selection = clean_own_labels(pruning.method, check)

@@ -3,7 +3,7 @@
 M random groups of samples are switched off, one group a retraining; the rise of the validation objective F is compared
 with the sum of the group's scores. The linear datamodeling score (LDS) is their Spearman correlation. The same is asked
 of the losses of single test samples, which ``--explain`` is about; and where labels were flipped on purpose, whether
-the lowest scores find them.
+the lowest scores find them. worker_audit.py leaves out whole workers.
 
 A retraining has the run's own seed. With --audit_repeats, each group is retrained with several other seeds instead.
 Their agreement gives the ceiling: the LDS that perfect scores would reach in spite of the seeds' noise.
@@ -41,6 +41,7 @@ from decentralized.scoring.retrain import (
     train_replicas,
 )
 from decentralized.scoring.stage1 import Stage1, describe_objective
+from decentralized.scoring.worker_audit import audit_workers
 from decentralized.storage.folder_reader import RunFolder
 from decentralized.storage.pruning_sentences import UNSCORED
 from decentralized.storage.run_files import write_json
@@ -76,7 +77,8 @@ def audit(stage1: Stage1) -> dict[str, Any]:
     R = config.audit_repeats
     measurements: list[Callable[[], Any]] = [partial(measure_smoothness, stage1)]
     measurements += [partial(measure_changes, stage1, groups_Mg, repeat if R > 1 else None) for repeat in range(R)]
-    smoothness, *repeats = run_each(lambda measure: measure(), measurements)
+    measurements.append(partial(audit_workers, stage1, scores))
+    smoothness, *repeats, of_workers = run_each(lambda measure: measure(), measurements)
     changes, fulls, query_changes = zip(*repeats, strict=True)
     changes_M = np.mean(changes, axis=0)
     full = float(np.mean(fulls))
@@ -105,6 +107,7 @@ def audit(stage1: Stage1) -> dict[str, Any]:
         "methods": methods,
         "metasmoothness": smoothness,
         "masked_vs_removed": compare_mask_with_removal(stage1, groups_Mg, changes_M, full) if R == 1 else None,
+        "workers": of_workers,
         "mislabel": find_flipped_labels(stage1, scores),
         "queries": audit_queries(stage1, groups_Mg, np.mean(query_changes, axis=0)) if has_queries else None,
     }
@@ -199,8 +202,7 @@ def compare_mask_with_removal(
 def audit_queries(stage1: Stage1, groups_Mg: Tensor, changes_MQ: np.ndarray) -> dict[str, Any]:
     """Return for each method that can take a query how well it predicts the loss of single test samples: the rank
     correlation of the predicted and the actual changes over the groups, of each sample; their mean with a 95 % t
-    interval, and the share above 0.8. ``workers``: the sum of the scores of each worker's samples, as mean and interval
-    over the test samples."""
+    interval, and the share above 0.8."""
     ids_Q, methods = select_queries(stage1), {}
     queries = select_test_samples(stage1.job, ids_Q.tolist())
     for method in stage1.config.methods:
@@ -216,7 +218,6 @@ def audit_queries(stage1: Stage1, groups_Mg: Tensor, changes_MQ: np.ndarray) -> 
             "mean": mean,
             "interval": [max(low, -1.0), min(high, 1.0)],
             "above_0.8": float(np.mean(np.array(known) > GOOD)) if known else float("nan"),
-            "workers": [mean_interval(sums_Q.tolist()) for sums_Q in sum_by_worker(stage1, scores_Qn).T],
         }
     return {"samples": ids_Q.tolist(), "methods": methods}
 
@@ -233,12 +234,6 @@ def select_queries(stage1: Stage1) -> Tensor:
     tests = len(stage1.job.dataset.test_targets_m)
     order = permutations(torch.tensor([tests]), stage1.config.audit_seed, "audited queries", torch.tensor([[0]]))
     return order[0, : stage1.config.audit_queries].sort().values
-
-
-def sum_by_worker(stage1: Stage1, scores_Qn: Tensor) -> Tensor:
-    """Return the sums [Q, N] of the scores of each worker's samples."""
-    ids, sums_QN = stage1.job.train_ids, scores_Qn.new_zeros(len(scores_Qn), stage1.run.num_workers)
-    return sums_QN.index_add_(1, stage1.run.worker_of_n.cpu()[ids], scores_Qn[:, ids])
 
 
 # ---- labels that were flipped on purpose (--flip_labels) ------------------------------------------------------------

@@ -52,6 +52,11 @@ def train_replicas(job: Job, rounds: int, weights_Mn: Tensor, progress: Progress
     return fleet
 
 
+def measure_worker_losses(job: Job, rounds: int, weights_Mn: Tensor, progress: Progress = ignored) -> Tensor:
+    """Train in the same way, and return the validation loss [R] of every worker of every replica."""
+    return train_replicas(job, rounds, weights_Mn, progress).evaluate(job.samples, job.val_ids)["loss"].cpu()
+
+
 def reseed_job(job: Job, repeat: int, kept_ids: Tensor | None = None) -> Job:
     """Build the run with other initial weights, batches and augmentations, which the number ``repeat`` draws. Its
     shards and its graph stay. ``kept_ids``: train only on these samples."""
@@ -172,7 +177,7 @@ class StoredResults:
 
 def run_retrainings(job: Job, work: dict[str, Any]) -> list[float | str]:
     """Do the ``work`` of a recipe: train for ``rounds`` rounds without each group of ``removed`` samples, and return
-    the validation objectives."""
+    the validation objectives. With ``is_by_worker``, return every worker's validation loss instead."""
     if not is_complete(work, len(job.sample_weights_n), rounds=int, target=str):
         raise UsageError("retrainings are 'rounds', a 'target', and for each the ids of its 'removed' samples.")
     check_target(work["target"], job.config.num_workers)
@@ -183,6 +188,8 @@ def run_retrainings(job: Job, work: dict[str, Any]) -> list[float | str]:
         job = reseed_job(job, work["repeat"])
     masks_Mn = mask_samples(job.sample_weights_n, work["removed"])
     with bar(work["rounds"], f"{len(masks_Mn)} retrainings", "round", job.config.quiet) as ticks:
+        if work.get("is_by_worker"):
+            return to_json(measure_worker_losses(job, work["rounds"], masks_Mn, ticks.update).tolist())
         values_M = retrain(job, work["rounds"], masks_Mn, work["target"], ticks.update)
     return to_json(values_M.tolist())
 

@@ -26,7 +26,7 @@ DERIVED = (  # what is computed from stage 1 and lies beside it
     "alone", "influence", "jobs", "audit.*", "retrainings-*.json", "queries-*.json", "smoothness*.json",
     "shares-*.json", "sweep.*", "comparison*", "node_view_*", "edges.png", "explain.*", "scores_*.png",
     "extremes_*.png", "report.html", "outdated", "label_check.json", "label_check.png", "loss.png", "refit_*",
-    "times.json",
+    "times.json", "workers.json", "without_workers-*.json",
 )  # fmt: skip
 OVER_SEEDS = (
     "audit.json", "sweep.*", "comparison*.json", "summary.json", "seeds.png", "loss.png", "report.html", "times.json",
@@ -93,6 +93,8 @@ class RunFolder:
     copies_path = _Entry("copies.csv")
     columns_path = _Entry("columns.csv")
     score_table_path = _Entry("scores.csv")
+    worker_table_path = _Entry("workers.csv")
+    worker_verdict_path = _Entry("workers.json")
     report_path = _Entry("report.html")
     times_path = _Entry("times.json")
     agreed_path = _Entry("agreed.json")  # of a real owner
@@ -428,6 +430,11 @@ class RunFolder:
     def read_node_view(path: Path) -> schema.NodeView:
         """Read one of `list_node_views`."""
         return schema.convert_node_view(_open(path))
+
+    def read_worker_verdict(self) -> schema.WorkerVerdict | None:
+        """Read which workers harm the others; None before the first pruning."""
+        path = self.worker_verdict_path
+        return schema.convert_worker_verdict(_open(path)) if path.is_file() else None
 
     def read_score_doubt(self, method: str) -> str | None:
         """Read why the scores that have pruned this run may be unreliable."""

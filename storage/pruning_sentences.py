@@ -22,7 +22,12 @@ from decentralized.utils.process.shell_words import join_words
 from decentralized.utils.registry import AUTO, RANDOM_SCORES, Share, get_selection_entry, list_recorded_selections
 from decentralized.utils.wording import count_noun
 
-CLEANINGS = {"drop": "dropping wrong labels", "relabel": "replacing wrong labels"}  # by the value of --wrong_labels
+DROP_WORKERS = "drop_workers"
+CLEANINGS = {  # the values of --wrong_labels, and --drop_workers
+    "drop": "dropping wrong labels",
+    "relabel": "replacing wrong labels",
+    DROP_WORKERS: "dropping workers",
+}
 EQUAL_STEPS = "all samples for as many steps"
 REFITS = {
     "alone": "a new last layer on the checked samples alone",
@@ -44,6 +49,7 @@ SHORT_METHODS = {
     "noprune": "unchanged data",
     "drop": "wrong labels dropped",
     "relabel": "wrong labels replaced",
+    DROP_WORKERS: "remaining workers",
 }
 UNSCORED = ("random", "noprune", *CLEANINGS)  # prunings in which no score has a say
 KEEPING_ALL = ("noprune", "relabel")  # these remove no sample, whatever share their records have

@@ -88,6 +88,17 @@ class NodeView(TypedDict):
     table: Array | None
 
 
+class WorkerVerdict(TypedDict):
+    """workers.json. It has either the ``scores`` [N] with their intervals, or the ``obstacle`` to a verdict."""
+
+    workers: list[str]
+    scores: Numbers | None
+    low: Numbers | None
+    high: Numbers | None
+    harmful: Annotated[Ids, Key(default=[])]
+    obstacle: str | None
+
+
 class AuditedMethod(TypedDict):
     predicted: Numbers
     lds: Number
@@ -401,6 +412,18 @@ def convert_node_view(record: Record) -> NodeView:
         record.check(is_square, f"table is not a table of {workers} x {workers} numbers")
         view["table"] = np.array(rows)
     return view
+
+
+def convert_worker_verdict(record: Record) -> WorkerVerdict:
+    """Return a verdict with a score and an interval for each worker, or with none."""
+    verdict = record.convert(WorkerVerdict)
+    workers = len(verdict["workers"])
+    _check_workers(record, "harmful", verdict["harmful"], workers)
+    if verdict["obstacle"] is None:
+        columns = verdict["scores"], verdict["low"], verdict["high"]
+        is_whole = all(column is not None and len(column) == workers for column in columns)
+        record.check(is_whole, f"scores, low and high are not lists of {workers} numbers")
+    return verdict
 
 
 def convert_audit(record: Record) -> Audit:

@@ -10,6 +10,7 @@ import numpy as np
 
 from decentralized.storage.pruning_sentences import spell_formula, spell_method
 from decentralized.storage.sentences import align_columns, shorten_name
+from decentralized.storage.worker_sentences import describe_removals
 
 GOOD_LDS, FAIR_LDS = 0.8, 0.5  # from which on scores predict retraining well, and partly
 LOWEST_CEILING = 0.5  # 40 groups often reach it by chance
@@ -91,6 +92,8 @@ def describe_audit(record: Mapping[str, Any]) -> str:
     lines.append(
         f"metasmoothness {mean:.2f} [{low:.2f}, {high:.2f}]; the rank correlations above are the better evidence"
     )
+    if record.get("workers"):
+        lines += describe_removals(record["workers"], [name_method(*pair) for pair in record["methods"].items()])
     if record["mislabel"]:
         lines.append(describe_flipped_labels(record["mislabel"]))
     return "\n".join(lines)

@@ -29,6 +29,7 @@ OTHER_JOBS = {  # flags that ask main_pruned.py for a job, and how a program ask
     "audit": "run.audit()",
     "explain": "run.explain(...)",
     **dict.fromkeys(("choose_ratio", "smoothness", "edges", "stage", "compare_alone"), "main_pruned.py"),
+    "drop_workers": "main_pruned.py",
 }
 
 

@@ -32,6 +32,7 @@ from decentralized.api.own_student import check_student_inputs, record_student
 from decentralized.api.stored_answers import check_answers
 from decentralized.api.user_network import find_kept_network, restore_network
 from decentralized.attribution.own_scores import accept_rows
+from decentralized.attribution.worker_harm import COLUMNS
 from decentralized.data.columns.column_file import read_column_file
 from decentralized.data.columns.description import LABELS
 from decentralized.labels.earlier_corrections import list_corrections, tabulate_for_review
@@ -44,6 +45,7 @@ from decentralized.pruning.jobs.cleaned_run import retrain_cleaned
 from decentralized.pruning.jobs.prune import check_ratios, prune
 from decentralized.pruning.outputs.removal_reasons import publish_checked_data
 from decentralized.pruning.outputs.stage2_results import publish_stage2
+from decentralized.pruning.outputs.worker_table import list_worker_names, load_worker_verdict
 from decentralized.scoring.audit import audit
 from decentralized.scoring.explain import cut_texts, explain, find_queries, list_values
 from decentralized.scoring.method_limits import reads_last_model
@@ -51,6 +53,7 @@ from decentralized.scoring.query_scores import Queries, name_quantity, score_pre
 from decentralized.scoring.reliability import find_explainer
 from decentralized.scoring.score_cache import find_stored_scores, list_score_settings, list_unscored
 from decentralized.scoring.stage1 import Stage1, open_finished_run, open_stage1
+from decentralized.scoring.worker_scores import score_by_receiver
 from decentralized.storage import pruning_sentences, score_sentences, sentences
 from decentralized.storage.cleaned_files import find_latest
 from decentralized.storage.folder_reader import RunFolder
@@ -390,6 +393,26 @@ class Run:
             table.index = pd.Index(queries.names, name="query")
             table.attrs = {"method": stage1.label(method), "quantity": name_quantity(stage1, method)}
         return table
+
+    def judge_workers(self, **flags: Any) -> pd.DataFrame:
+        """Return the table of workers.csv, with a row for each worker.
+
+        ``score`` is the sum of the IF scores of its samples, and ``low`` and ``high`` are the ends of its interval.
+        ``is_harmful`` is the verdict. Raises UsageError with the reason if there can be none.
+        """
+        with self._opened(ask_for_method("if", drop_other_jobs(flags)), is_replayed=False) as stage1:
+            columns = list_worker_names(stage1), *load_worker_verdict(stage1)
+        return pd.DataFrame(dict(zip(COLUMNS, columns, strict=True)))
+
+    def worker_influence(self, **flags: Any) -> pd.DataFrame:
+        """Return the score of each worker's data (row) at each worker's own model (column).
+
+        A negative number means harm. Each column costs as much as the IF scores.
+        """
+        with self._opened(ask_for_method("if", drop_other_jobs(flags)), is_replayed=False) as stage1:
+            names = list_worker_names(stage1)
+            scores_NN = score_by_receiver(stage1)
+        return pd.DataFrame(scores_NN, pd.Index(names, name="data of"), pd.Index(names, name="model of"))
 
     def _load_scores(self, method: str, flags: dict[str, Any]) -> tuple[np.ndarray, np.ndarray]:
         """Return the scores by sample id, and the ids of those that have one. A read-only run has only stored ones."""

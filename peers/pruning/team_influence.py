@@ -6,14 +6,14 @@ C classes, D floats of a row, R draws of signs.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from functools import partial
 
 import numpy as np
 import torch
 from torch import Tensor
 
-from decentralized.attribution import harm
+from decentralized.attribution import harm, worker_harm
 from decentralized.peers.exchange.masks import TENSORS
 from decentralized.peers.exchange.pools import LinkedPool, TeamRefusal
 from decentralized.peers.learning.team_job import TeamJob
@@ -84,6 +84,20 @@ class TeamInfluence(harm.Team):
         self.has_found_harm = result.is_found
         self.sizes_m = measure_sizes(result.influences_mG)
         return harm.Harm(result.is_harmful_m, result.is_helpful_m)
+
+    def judge_owners(self, sizes: Sequence[int], is_tested_m: np.ndarray) -> worker_harm.WorkerVerdict:
+        """Return the verdict on all owners, which have so many training samples. Each gets the same one."""
+        layer, v = self.layer, self.v
+        inputs_mA, _ = harm.read_samples(self.layer_CA, layer.train_features, layer.train_targets)
+        inputs_vA, _ = harm.read_samples(self.layer_CA, layer.val_features[:v], layer.val_targets[:v])
+        folds = self.deal_folds(v)
+        members = (folds.own_v.to(inputs_vA.device) == fold for fold in range(folds.G))
+        gradients = self.add_gradients(layer.val_residuals[:v][is_in_v].T @ inputs_vA[is_in_v] for is_in_v in members)
+        curvature = self.fit_curvature(self.layer_CA, inputs_mA, self.task.weights(layer.train_targets))
+        influences_mG = harm.measure_fold_influences(curvature, gradients, inputs_mA, layer.train_residuals)
+        influences_mG *= is_tested_m[:, None] / (self.team_size * folds.samples)
+        sums = self.pool.share([worker_harm.sum_influences(influences_mG.sum(1), influences_mG.sum(0))])
+        return worker_harm.judge_workers([sums[k] for k in range(len(sizes))], sizes, folds.G)
 
     # ---- the sums of the test of harm -------------------------------------------------------------------------------
 

@@ -18,6 +18,7 @@ from decentralized.pruning.choosing.ratio_choice import count_choosing_folds
 from decentralized.pruning.outputs.removal_reasons import remember_verdicts
 from decentralized.pruning.outputs.score_table import write_score_table
 from decentralized.pruning.outputs.stage2_results import publish_stage2
+from decentralized.pruning.outputs.worker_table import write_worker_table
 from decentralized.pruning.retraining import train_again, train_and_compare, train_control
 from decentralized.pruning.rules.request import select_best
 from decentralized.pruning.rules.stored_harm import explain_missing_harm
@@ -86,6 +87,7 @@ def sweep(stage1: Stage1) -> dict[str, Any]:
     write_sweep(stage1.folder, record)
     remember_verdicts(stage1)
     write_score_table(stage1)
+    write_worker_table(stage1)
     return record
 
 

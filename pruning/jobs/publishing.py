@@ -29,6 +29,7 @@ from decentralized.storage.pruning_sentences import (
 from decentralized.storage.run_result import Metric
 from decentralized.storage.score_files import name_with_formula
 from decentralized.storage.sentences import announce_drawing, describe_old_report
+from decentralized.storage.worker_sentences import describe_worker_verdict
 from decentralized.utils.process.shell_words import quote_word
 
 
@@ -49,11 +50,13 @@ def publish_run(stage1: FinishedRun, results: dict[str, Any], check: SampleRecor
     if data_lines and config.check_with:
         for line in advise_judge_network(stage1, check or read_used_record(stage1), comparison):
             print(line)
+    if isinstance(stage1, Stage1) and (comparison or config.sweep or config.drop_workers):
+        print_worker_verdict(RunFolder(stage1.folder))
     if config.plots:
         draw(stage1, results, method, locate_compared(stage1.folder, comparison) if comparison else None)
         if has_advice(stage1):
             print_figures(stage1.folder, results)
-        if check and comparison:
+        if comparison and (check or config.drop_workers):
             print(describe_loss_curves(stage1.folder, has_plots=True))
     publish_results(stage1)
 
@@ -66,6 +69,15 @@ def print_comparison(stage1: FinishedRun, comparison: dict[str, Any]) -> None:
     print(describe_new_model(stage1, comparison))
     if setback := describe_setback(stage1, comparison):
         print(setback)
+
+
+def print_worker_verdict(folder: RunFolder) -> None:
+    """Print which workers harm the others, unless there is only one."""
+    record = folder.read_worker_verdict()
+    if record is None or len(record["workers"]) == 1:
+        return
+    table = "" if record["obstacle"] else f": {find_latest(folder.worker_table_path)}"
+    print(describe_worker_verdict(record) + table)
 
 
 def describe_new_model(stage1: FinishedRun, comparison: dict[str, Any]) -> str:

@@ -31,6 +31,8 @@ def list_inspections(config: PruningConfig) -> list[str]:
     trainings = []
     if config.audit:
         trainings.append(f"{count_noun(config.audit_groups * config.audit_repeats, 'retraining')} for the audit")
+    if config.audit and config.num_workers != 1:
+        trainings.append("retrainings without single workers")
     if config.audit or config.smoothness:
         trainings.append("retrainings for the metasmoothness")
     if config.sweep:
@@ -47,6 +49,8 @@ def list_second_stages(config: PruningConfig) -> list[str]:
     elif config.wrong_labels:
         has_control = has_random_control(config, Origin(config.wrong_labels, AUTO))
         trainings.append(add_control(f"{stage2} without the wrong labels", has_control))
+    elif config.drop_workers:
+        trainings.append(add_control(f"{stage2} without the dropped workers", config.control))
     elif config.prunes_by:
         if config.chooses or config.prune_steps > 1 or get_selection_entry(config.selection).count_trainings:
             trainings.append("those that choose the samples")

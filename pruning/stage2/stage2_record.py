@@ -17,7 +17,7 @@ from decentralized.pruning.stage2.continuation import describe_start
 from decentralized.pruning.stage2.distillation import list_soft_labels
 from decentralized.scoring.own_methods import describe_formula
 from decentralized.scoring.stage1 import FinishedRun, Stage1
-from decentralized.storage.pruning_sentences import CLEANINGS, UNSCORED
+from decentralized.storage.pruning_sentences import CLEANINGS, DROP_WORKERS, UNSCORED
 from decentralized.storage.score_files import describe_weights
 from decentralized.training.core.new_labels import format_new_labels
 from decentralized.utils.config.pruning_flags import PruningConfig
@@ -32,7 +32,7 @@ class Origin(NamedTuple):
 
     method: str  # a value of --pruning_algorithm or --wrong_labels
     share: Share  # of the samples, as it was asked for
-    cleaning: str = ""  # under --wrong_labels: the name of the stage 2, which no score has a say in
+    cleaning: str = ""  # under --wrong_labels and --drop_workers: the name of the stage 2
 
 
 class NewLabels(NamedTuple):
@@ -77,6 +77,8 @@ def describe_cleaning(stage1: FinishedRun, origin: Origin, files: Mapping[str, A
     cleaning = {"algorithm": origin.method, "ratio": origin.share, "files": digest, "stage1": stage1.final_state}
     if stage1.config.check_with and origin.method != "random":
         cleaning["judge"] = stage1.config.judge
+    if origin.method == DROP_WORKERS:  # a worker without samples must have no weight
+        cleaning["is_reweighted"] = True
     return cleaning | describe_start(stage1)
 
 

@@ -156,7 +156,7 @@ def list_derived_files(run_dir: Path) -> list[Path]:
         return []
     run = RunFolder(run_dir.parent)
     paths = [path for pattern in DERIVED for path in run.path.glob(pattern)]
-    for table in (run.cleaned_path, run.label_table_path, run.score_table_path):
+    for table in (run.cleaned_path, run.label_table_path, run.score_table_path, run.worker_table_path):
         paths += list_unedited(table)
     return paths
 

@@ -356,6 +356,8 @@ def make_config(config_class: type[C], given: Mapping[str, Any], varied: bool = 
             recorded.pop("choose_ratio", None)  # which would choose it
         if given.keys() & {"pruning_algorithm", "audit", "smoothness", "sweep", "edges", "explain"}:
             recorded.pop("wrong_labels", None)  # which uses no scores
+        if given.keys() & {"pruning_algorithm", "wrong_labels"}:
+            recorded.pop("drop_workers", None)  # which makes another stage 2
         if "config" not in given and not config_class.application:  # only --resume repeats its last pruning
             recorded = {name: value for name, value in recorded.items() if name in Config.__dataclass_fields__}
             if flag == "run_name" and (last := find_last_pruning(config_class, given)):

@@ -47,6 +47,7 @@ SCORING_FLAGS = {  # which also count where --stage 1 only computes scores
 # The methods with two formulas, and the flags that only their published one has
 WITH_TWO_FORMULAS = {"dice": ("dice_hops", "dice_rounds"), "delete": ("delete_checkpoints",)}
 
+HARMFUL = "harmful"  # a value of --drop_workers
 METHODS = (*INFLUENCE, "noprune")
 COMPARED = tuple(name for name in INFLUENCE if name not in (*BASELINES, DEEP_METHOD))
 MEANINGS = ". ".join(f"'{name}': {entry.meaning}" for name, entry in list_selections().items()).replace("%", "%%")
@@ -60,7 +61,8 @@ def _prunes(c: Any) -> bool:
 
 
 def _retrains(c: Any) -> bool:
-    return c.prunes_by is not None or bool(c.sweep) or bool(getattr(c, "wrong_labels", None))
+    is_cleaned = getattr(c, "wrong_labels", None) or getattr(c, "drop_workers", ())
+    return c.prunes_by is not None or bool(c.sweep) or bool(is_cleaned)
 
 
 def _methods(c: Any) -> set[str | None]:
@@ -98,6 +100,7 @@ PRUNES_BY_SCORES = When(
 SCOPED = When(lambda c: _prunes(c) or bool(c.sweep), "nothing is pruned here (add --pruning_algorithm METHOD)")
 CONTROLLED = When(
     lambda c: getattr(c, "wrong_labels", None) == "drop"
+    or bool(getattr(c, "drop_workers", ()))
     or ((c.stage2_epochs is not None or getattr(c, "is_continued", False)) and _retrains(c))
     or (_prunes(c) and c.prunes_by != "random" and (c.train_ratio != 1 or c.chooses)),
     "random pruning is only trained for comparison with another --pruning_algorithm and a --train_ratio below 1",
@@ -162,7 +165,8 @@ class SelectionFlags:
         "layers. 'el2n' and "
         "'forgetting' measure how hard a sample is. 'random_scores' gives random numbers to the selection. 'random' "
         "keeps random samples, and 'noprune' retrains on all samples (default: if, or cascade for ridge; nothing is "
-        "pruned if you only ask for --wrong_labels, --audit, --smoothness, --sweep, --edges or --explain)",
+        "pruned if you only ask for --wrong_labels, --drop_workers, --audit, --smoothness, --sweep, --edges or "
+        "--explain)",
         choices=PRUNINGS,
     )
     train_ratio: Share = flag(
@@ -393,6 +397,17 @@ class FormulaFlags:
     )
 
 
+@flag_group("pruning", when=SCORES, changes_results=False)
+class WorkerFlags:
+    """Say whose data stage 2 does without."""
+
+    drop_workers: tuple[str, ...] = flag(
+        (), help="instead of pruning samples, train again without the data of these workers. Give their numbers, the "
+        "names of their owners, or 'harmful' for those that workers.csv calls harmful. They still pass messages on",
+        metavar=f"{HARMFUL}|WORKER",
+    )
+
+
 class JudgeWithAddedChecks(str):
     """Name a judge that trusts the validation labels, although stage 1 was trained without ``--checked_labels``."""
 
@@ -418,8 +433,8 @@ class KnownJudge(str):
 
 @dataclass(frozen=True)
 class PruningConfig(
-    FormulaFlags, JudgeFlags, StartFlags, RepeatFlags, KfacFlags, DistillationFlags, LaterOptionFlags, CoverFlags,
-    LabelFlags, AuditFlags, InfluenceFlags, SelectionFlags, StageFlags, Config,
+    WorkerFlags, FormulaFlags, JudgeFlags, StartFlags, RepeatFlags, KfacFlags, DistillationFlags, LaterOptionFlags,
+    CoverFlags, LabelFlags, AuditFlags, InfluenceFlags, SelectionFlags, StageFlags, Config,
 ):  # fmt: skip
     """Hold the settings of a training, and of the scoring, pruning and auditing that follow it."""
 
@@ -438,7 +453,7 @@ class PruningConfig(
     def prunes_by(self) -> str | None:
         """The method that prunes for stage 2; None where only an audit, a sweep or the like was asked for."""
         others = self.audit or self.smoothness or self.sweep or self.edges or self.explain or self.wrong_labels
-        return self.pruning_algorithm or (None if others else choose_pruning_method(self.protocol))
+        return self.pruning_algorithm or (None if others or self.drop_workers else choose_pruning_method(self.protocol))
 
     @property
     def explains_by(self) -> str | None:
@@ -479,7 +494,7 @@ class PruningConfig(
     @property
     def only_explains(self) -> bool:
         """Return whether explaining predictions is the only job, so that no validation samples are needed."""
-        others = self.prunes_by or self.audit or self.smoothness or self.sweep or self.edges
+        others = self.prunes_by or self.audit or self.smoothness or self.sweep or self.edges or self.drop_workers
         return bool(self.explain) and not others
 
     @property
@@ -532,6 +547,7 @@ class PruningConfig(
         if self.stage1_dir == "":
             raise UsageError("--stage1_dir is empty: name a run, such as results/NAME.")
         self._check_selection()
+        self._check_dropped_workers()
         for method in WITH_TWO_FORMULAS if self.score_formula == "centred" else ():
             if options := self._list_published_options(method):
                 raise UsageError(f"--score_formula centred has no --{options[0]}: remove one of them.")
@@ -546,6 +562,21 @@ class PruningConfig(
         if self.stage1_dir is not None and self.seeds > 1:
             raise UsageError("--seeds contradicts --stage1_dir, which has only one seed: remove one of them.")
         check_target(self.target, self.num_workers)
+
+    def _check_dropped_workers(self) -> None:
+        """Refuse the flags beside which ``--drop_workers`` cannot work."""
+        if not self.drop_workers:
+            return
+        if self.pruning_algorithm or self.wrong_labels:
+            raise UsageError(
+                "--drop_workers makes its own stage 2: ask for --pruning_algorithm or --wrong_labels in another "
+                "command."
+            )
+        if not self.may_have_idle_workers:
+            raise UsageError(
+                "--drop_workers needs --protocol gossip, without --finetune, --personal, --dp_noise, --stages or "
+                "--ledger: otherwise train a new run with those workers' rows of scores.csv as --drop_samples."
+            )
 
     def _check_selection(self) -> None:
         """Refuse the flags that a selection cannot follow."""

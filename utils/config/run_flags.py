@@ -23,7 +23,7 @@ THREADED = (
 UNSTAGED = When(lambda c: c.stages == 1, "--microbatches sets it for split networks")
 SIGNED = When(lambda c: c.ledger is not None, "it needs --ledger")
 REPLACES = When(
-    lambda c: not hasattr(c, "stage") or c.stage == 1 or bool(c.prunes_by or c.sweep or c.wrong_labels),
+    lambda c: getattr(c, "stage", 1) == 1 or bool(c.prunes_by or c.sweep or c.wrong_labels or c.drop_workers),
     "an audit does not replace a run (--stage 1 --overwrite trains stage 1 again)",
 )
 

@@ -88,7 +88,7 @@ FIGURES: dict[str, Plot] = {
     ),
     "node_view_*": Plot(
         section="Graph",
-        alt="Influence of each worker's data by {}",
+        alt="Influence of each worker's data, from the pruning by {}",
         needs=("node_view_*.json", "topology.json"),
         draw=draw_run_node_view,
         of="run",

@@ -18,7 +18,7 @@ from matplotlib.lines import Line2D
 from matplotlib.patches import FancyArrowPatch
 
 from decentralized.storage.pruning_sentences import spell_method
-from decentralized.storage.schema import Graph, NodeView
+from decentralized.storage.schema import Graph, NodeView, WorkerVerdict
 from decentralized.storage.score_files import EDGES, read_scores
 from decentralized.utils.errors import UsageError
 from decentralized.visualization.drawing import style
@@ -46,28 +46,42 @@ def draw_run_node_view(run: Records, path: Path) -> Figure:
     scored, there = len(view["worker_influence"]), topology["num_workers"]
     if scored != there:
         raise UsageError(f"{path} is of {scored} workers, {run.stage} of {there}; score this run again")
-    return add_caveat(draw_node_view(view, topology, run.names), view["doubt"])
+    verdict = run.run_folder.read_worker_verdict()
+    if verdict is None or verdict["obstacle"] or len(verdict["workers"]) != there:
+        return add_caveat(draw_node_view(view, topology, run.names), view["doubt"])
+    return draw_node_view(view, topology, run.names, verdict)
 
 
 @styled
-def draw_node_view(view: NodeView, topology: Graph, owners: Sequence[str] = ()) -> Figure:
+def draw_node_view(
+    view: NodeView, topology: Graph, owners: Sequence[str] = (), verdict: WorkerVerdict | None = None
+) -> Figure:
     """Draw the influence of each worker's data, sorted, and on the graph the workers that it helped and harmed.
 
+    Bars and nodes show the scores of the ``verdict``, or without one the sums of the view's own method.
     ``view['table'][j][k]`` is how much the data of worker j helped worker k within ``view['hops']``
     hops; without a table the graph alone is coloured. The effect of a worker on itself is not an arrow, but
     on the diagonal of the heat map that takes the graph's place for many workers.
     """
-    influence_N = np.array(view["worker_influence"], dtype=float)
+    influence_N = np.array(verdict["scores"] if verdict else view["worker_influence"], dtype=float)
     bad = set(view.get("bad_workers") or ())
     table_NN = None if view.get("table") is None else np.array(view["table"], dtype=float)
+    if verdict and view.get("is_centred"):  # its arrows blame clean workers, and would contradict the bars
+        table_NN = None
     workers = len(influence_N)
     figure = Figure(figsize=(10.5, 5.6))
     bars, graph = figure.subplots(1, 2, width_ratios=(2, 3))
     largest = float(np.nanmax(np.abs(influence_N), initial=0)) or 1.0
     colour_N4 = SIGNS(Normalize(-largest, largest)(influence_N))
-    _bars(bars, influence_N, colour_N4, bad, style.label_workers(workers, owners))
-    method = spell_method(view["algorithm"], view.get("is_centred"))
-    title = f"Influence of each worker's data ({style.plain(method)})"
+    labels = style.label_workers(workers, owners)
+    method = style.plain(spell_method(view["algorithm"], view.get("is_centred")))
+    if verdict:
+        labels = [f"{label} (harmful)" if k in verdict["harmful"] else label for k, label in enumerate(labels)]
+        order_N = np.argsort(influence_N, kind="stable")
+        low_N, high_N = np.array([verdict["low"], verdict["high"]], dtype=float)[:, order_N]
+        bars.hlines(range(workers), low_N, high_N, color=style.BLACK, linewidth=1, zorder=3)
+    _bars(bars, influence_N, colour_N4, bad, labels)
+    title = f"Influence of each worker's data ({'IF, with intervals' if verdict else method})"
     bars.set_title(f"{title}\n■ corrupted data" if bad else title)
     if table_NN is not None and workers > MOST_DRAWN_WORKERS:
         _heat_map(figure, graph, table_NN, bad)
@@ -75,7 +89,8 @@ def draw_node_view(view: NodeView, topology: Graph, owners: Sequence[str] = ()) 
         _ripples(graph, topology, table_NN, colour_N4, bad)
     if table_NN is not None:
         hops = view.get("hops", 1)
-        graph.set_title(f"Estimated effect on others within {hops} hop{'s' * (hops != 1)}")
+        source = f" ({method})" if verdict else ""
+        graph.set_title(f"Estimated effect on others within {hops} hop{'s' * (hops != 1)}{source}")
     elif workers:
         graph.set_title("Total influence by worker")
     return figure

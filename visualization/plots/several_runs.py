@@ -51,7 +51,7 @@ from decentralized.visualization.reading.compared_stages import choose_compared_
 from decentralized.visualization.reading.run_names import group_seeds
 from decentralized.visualization.reading.stage_groups import UNFINISHED, StageGroup, add_progress
 
-UNSCORED = ("random", "noprune", "drop", "relabel")  # ways of pruning in which no score has a say
+UNSCORED = ("random", "noprune", "drop", "relabel", "drop_workers")  # prunings in which no sample's score has a say
 EPOCHS_PANEL = 2  # the number of the curves over epochs on a sheet of several runs
 LONGEST_ENTRY = 80  # letters of a line in a legend
 LONGEST_FILE_NAME = 80  # letters of the runs' names in that of their sheet

@@ -23,7 +23,6 @@ from decentralized.visualization.report.page_frame import list_added_sections
 from decentralized.visualization.report.summary import (
     describe_audit,
     describe_edges,
-    describe_influence,
     describe_outdated_scores,
     describe_owner_gain,
     describe_prunings,
@@ -31,7 +30,7 @@ from decentralized.visualization.report.summary import (
     describe_state,
     describe_training,
     describe_unfinished_prunings,
-    find_supported_sums,
+    describe_workers,
     list_headlines,
     write_audit_command,
 )
@@ -67,7 +66,7 @@ def summarize(run: Records) -> list[Text]:
         found.append(Text(f"{guarantee}; docs/manual/privacy.md explains for whom this holds."))
     found += describe_unfinished_prunings(run.folder)
     found += describe_outdated_scores(run)
-    found += describe_influence(run.node_views, run.owners, run.bad["bad_workers"], find_supported_sums(run))
+    found += describe_workers(run)
     return [*found, *describe_edges(run), describe_audit(run), *describe_smoothness(run)]
 
 

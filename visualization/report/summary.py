@@ -21,6 +21,7 @@ from decentralized.storage.owner_results import OwnerGains, describe_gain
 from decentralized.storage.run_result import Commonest, spell_metric
 from decentralized.storage.score_files import EDGES, describe_weights, find_current_scores, is_outdated, read_scores
 from decentralized.storage.stopwatch import WHOLE, add_times, describe_shares, format_seconds, read_times
+from decentralized.storage.worker_sentences import describe_worker_verdict
 from decentralized.utils.process.shell_words import join_words
 from decentralized.utils.registry import RANDOM_SCORES, get_reader_name, get_selection_entry, is_table_data
 from decentralized.utils.user_code import is_own
@@ -270,46 +271,13 @@ def capitalize(text: str) -> str:
     return text[:1].upper() + text[1:]
 
 
-def describe_influence(
-    views: Mapping[str, Mapping[str, Any]], owners: Sequence[str], bad: Sequence[int], audited: Mapping[str, np.ndarray]
-) -> list[Text]:
-    """Return whose data have the highest and the lowest total scores, by each method; and that data do harm, where an
-    audit supports it. ``bad``: workers with corrupted data. ``audited``: see :func:`find_supported_sums`."""
-    found = []
-    for name, view in views.items():
-        influence_N = view["worker_influence"]
-        if len(influence_N) != len(owners) or len(owners) < 2 or not np.isfinite(influence_N).all():
-            continue
-        best, worst = int(influence_N.argmax()), int(influence_N.argmin())
-        method = pruning_sentences.spell_method(name)
-        text = f"Total influence by {method}: highest for the data of worker {owners[best]}, "
-        text += f"lowest for the data of worker {owners[worst]}"
-        if bad:
-            lowest = set(np.argsort(influence_N)[: len(bad)].tolist())
-            text += f"; {len(lowest & set(bad))} of the {len(bad)} workers with corrupted data are the lowest"
-        found.append(Text(f"{text}."))
-        if len(sums_N3 := audited.get(name, ())) == len(owners):
-            for owner, (mean, low, high) in zip(owners, sums_N3, strict=True):
-                if high < 0:
-                    change = f"{mean:+.2g} [{low:+.2g}, {high:+.2g}]".replace("-", "−")
-                    text = (
-                        f"The data of worker {owner} do harm: without them the loss of a test sample would change by "
-                    )
-                    text += f"{change}. This is an estimate by {method}, whose scores predict retraining well here."
-                    found.append(Text(text, "bad"))
-    return found
-
-
-def find_supported_sums(run: Records) -> dict[str, np.ndarray]:
-    """Return, for each method whose scores predict retraining well by the audit, the sum of the scores of each worker's
-    samples for the loss of a test sample, with the ends of its 95 % interval over the test samples [N, 3]."""
-    found = {}
-    for name, method in run.audit["methods"].items() if run.audit else ():
-        sums = ((run.audit_file.get("queries") or {}).get("methods", {}).get(name) or {}).get("workers")
-        low = (method["interval"] or (np.nan,))[0]
-        if sums and method["lds"] >= score_sentences.GOOD_LDS and low > 0:
-            found[name] = np.array(sums, dtype=float)
-    return found
+def describe_workers(run: Records) -> list[Text]:
+    """Return which workers harm the others, once a pruning has asked that of several workers."""
+    verdict = run.run_folder.read_worker_verdict()
+    if verdict is None or len(verdict["workers"]) == 1:
+        return []
+    line = describe_worker_verdict(verdict)
+    return [Text(f"{line[0].upper()}{line[1:]}.", "bad" if len(verdict["harmful"]) else "note")]
 
 
 def describe_edges(run: Records) -> list[Text]:

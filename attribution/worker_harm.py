@@ -1,0 +1,69 @@
+"""Say which workers harm the others. A simulation and real owners both get their verdict here.
+
+A worker's score is the sum of the IF scores of its samples (utils/influence.py). It is negative if the validation
+objective would fall without them. docs/measurements/influence-results.md compares it with other measures.
+
+The score is a sum over two kinds of samples, and its interval allows for the chance in both:
+
+- Other validation samples would give another score. The spread over their folds shows by how much.
+- So would other samples of the worker. A clean worker with few classes can owe a negative sum to a handful of them.
+
+A worker is harmful if its whole interval is below zero, and below what as many samples of the others score. The second
+condition spares the workers of an overfitted model, in which all data seem to harm.
+
+Legend: N workers, m training samples of one worker, G folds of the validation set.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import NamedTuple
+
+import numpy as np
+import scipy.stats
+
+LEVEL = 0.95  # of all workers' intervals together, so that more workers do not mean more accusations
+COLUMNS = ("worker", "score", "low", "high", "is_harmful")
+
+
+@dataclass(frozen=True)
+class WorkerSums:
+    """Hold all that the verdict needs of a worker. Real owners tell each other just this."""
+
+    score: float
+    variance: float
+
+
+class WorkerVerdict(NamedTuple):
+    """Hold each worker's score with the ends of its interval, which are NaN for a worker with a single sample."""
+
+    score_N: np.ndarray
+    low_N: np.ndarray
+    high_N: np.ndarray
+    is_harmful_N: np.ndarray
+
+
+def sum_influences(by_sample_m: np.ndarray, by_fold_G: np.ndarray) -> WorkerSums:
+    """Return a worker's sums. Both arrays add up to its score: over its samples, and over the folds."""
+    variance = sum(len(parts) * parts.var(ddof=1) for parts in (by_sample_m, by_fold_G) if len(parts) > 1)
+    return WorkerSums(float(by_sample_m.sum()), float(variance))
+
+
+def judge_workers(sums: Sequence[WorkerSums], sizes: Sequence[int], G: int) -> WorkerVerdict:
+    """Return the verdict on two or more workers, which have so many training samples."""
+    score_N = np.array([one.score for one in sums])
+    error_N = np.sqrt([one.variance for one in sums])
+    size_N = np.array(sizes)
+    tail = (1 - LEVEL) / (2 * len(sums))  # Bonferroni
+    margin_N = error_N * scipy.stats.t.isf(tail, np.minimum(size_N, G) - 1)
+    like_others_N = size_N * (score_N.sum() - score_N) / (size_N.sum() - size_N)
+    high_N = score_N + margin_N
+    return WorkerVerdict(score_N, score_N - margin_N, high_N, high_N < np.minimum(like_others_N, 0))
+
+
+def list_verdict_rows(names: Sequence[str], verdict: WorkerVerdict | None) -> list[Sequence[object]]:
+    """Return the head and the rows of workers.csv. Without a verdict, the rows have only the names."""
+    if verdict is None:
+        return [COLUMNS, *([name, "", "", "", ""] for name in names)]
+    return [COLUMNS, *zip(names, *(column_N.tolist() for column_N in verdict), strict=True)]

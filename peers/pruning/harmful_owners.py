@@ -1,0 +1,44 @@
+"""Give every owner the same verdict on whose data harm the others (attribution/worker_harm.py). Nobody is left out for
+it: that remains the team's decision.
+
+Legend: m training samples and v validation samples of this owner, C classes.
+"""
+
+from __future__ import annotations
+
+import numpy as np
+
+from decentralized.attribution.worker_harm import list_verdict_rows
+from decentralized.peers.learning.team_job import TeamJob
+from decentralized.peers.pruning.team_influence import TeamInfluence
+from decentralized.peers.upgrade import is_older_team
+from decentralized.storage.cleaned_files import write_sparing_edits
+from decentralized.storage.folder_reader import RunFolder
+from decentralized.storage.worker_sentences import describe_harmful
+from decentralized.visualization.spreadsheet import encode_table
+
+
+def publish_harmful_owners(job: TeamJob, influence: TeamInfluence, is_picked: bool, run: RunFolder) -> list[str]:
+    """Judge the owners together, write workers.csv, and return a line. ``is_picked``: the own checks seem so."""
+    pool = influence.pool
+    if is_older_team(pool.team_format):  # its owners have not agreed to send these sums
+        return []
+    verdict, obstacle, harmful = None, None, []
+    if not influence.validation.folds:
+        obstacle = "the validation samples are too few"
+    elif pool.count([[int(is_picked)]])[0]:
+        obstacle = "some owner's checked samples seem picked by hand"
+    else:
+        verdict = influence.judge_owners(job.whole_N.tolist(), find_tested(job, influence))
+        harmful = [pool.names[k] for k in np.flatnonzero(verdict.is_harmful_N)]
+    path = write_sparing_edits(run.worker_table_path, encode_table(list_verdict_rows(pool.names, verdict)))
+    line = describe_harmful(harmful, obstacle, noun="owner")
+    return [line if obstacle else f"{line}: {path.name}"]
+
+
+def find_tested(job: TeamJob, influence: TeamInfluence) -> np.ndarray:
+    """Return which samples [m] have a class that occurs in the team's validation set. Any other can only harm it."""
+    labels_n = job.dataset.targets_n
+    own_C = labels_n[job.val_ids][: influence.v].bincount(minlength=job.dataset.task.num_outputs)
+    counts_C = influence.pool.count([own_C.numpy()])
+    return counts_C[labels_n[job.train_ids].numpy()] > 0

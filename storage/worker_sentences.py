@@ -1,0 +1,50 @@
+"""Sentences about harmful workers, for the terminal and for reports."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+from decentralized.storage.sentences import shorten_name
+from decentralized.utils.wording import inflect_noun, spell_list
+
+MOST_NAMED = 10
+
+
+def spell_workers(names: Sequence[str], noun: str = "worker") -> str:
+    """Return some workers as part of a sentence, such as "workers 2 and 5"."""
+    shown = [shorten_name(name) for name in names[:MOST_NAMED]]
+    if len(names) > MOST_NAMED:
+        shown.append(f"{len(names) - MOST_NAMED:,} more")
+    return f"{inflect_noun(len(names), noun)} {spell_list(shown)}"
+
+
+def describe_harmful(names: Sequence[str], obstacle: str | None = None, noun: str = "worker") -> str:
+    """Return the verdict in one line. ``names``: of the harmful workers. ``obstacle``: why there is no verdict."""
+    if obstacle:
+        return f"no verdict on harmful {noun}s: {obstacle}"
+    if not names:
+        return f"no {noun}'s data were found to harm the others"
+    return f"the data of {spell_workers(names, noun)} harm the others, by IF"
+
+
+def describe_worker_verdict(record: Mapping[str, Any]) -> str:
+    """Return that line for a workers.json."""
+    return describe_harmful([record["workers"][k] for k in record["harmful"]], record["obstacle"])
+
+
+def describe_removals(record: Mapping[str, Any], method_names: Sequence[str]) -> list[str]:
+    """Return what an audit has found by leaving out whole workers."""
+    known = [pair for pair in zip(record["actual"], record["names"], strict=True) if math.isfinite(pair[0])]
+    if not known:
+        return []
+    change, name = min(known)
+    lines = [
+        f"{len(record['names'])} retrainings, each without one worker's data: the others' validation loss is lowest "
+        f"without {spell_workers([name])} ({change:+.3g})"
+    ]
+    pairs = zip(method_names, record["correlations"].values(), strict=True)
+    if correlations := [f"{method} {value:.2f}" for method, value in pairs if math.isfinite(value)]:
+        lines.append(f"  rank correlation with the workers' summed scores: {', '.join(correlations)}")
+    return lines
