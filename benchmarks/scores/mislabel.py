@@ -1,7 +1,6 @@
 """Do the scores find bad data, and does pruning by them help? All methods over several seeds.
 
     python -m benchmarks.scores.mislabel                      10 % flipped labels: AUROC, flips found, stage 2 - stage 1
-    python -m benchmarks.scores.mislabel --bad_workers        2 bad workers of 16: where they come out in the node view
     python -m benchmarks.scores.mislabel --lds                LDS of all methods at 1 and 5 % masked
     python -m benchmarks.scores.mislabel --steps 1 4 8        pruning by cascade at once, and in 4 and 8 steps
     python -m benchmarks.scores.mislabel --folds 1 5 --clean  and by folds of the validation set, on labels as they are
@@ -20,7 +19,6 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any
 
-import numpy as np
 import torch
 from torch import Tensor
 
@@ -31,13 +29,12 @@ from decentralized.benchmarks.tables import Table
 from decentralized.data.core.arrays import Arrays
 from decentralized.data.corruption import corrupt
 from decentralized.pruning.choosing.ratio_choice import choose_ratio
-from decentralized.pruning.jobs.prune import run_stage2, write_node_view
+from decentralized.pruning.jobs.prune import run_stage2
 from decentralized.scoring.audit import audit, find_flipped_labels
 from decentralized.scoring.stage1 import open_stage1
-from decentralized.storage.run_files import read_json
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.registry import DATASETS, load
-from decentralized.utils.statistics import auroc, measure_detection
+from decentralized.utils.statistics import measure_detection
 
 RATIOS = (0.85, 0.6)
 CHOICES = (0.95, 0.9, 0.85, 0.75, 0.6)
@@ -49,7 +46,6 @@ Findings = tuple[dict[str, Any], list[Table | str]]  # a study's part of the rec
 
 
 class Options(FurtherOptions):
-    bad_workers: bool = option(False, "bad workers instead of flipped labels")
     lds: bool = option(False, "LDS instead of flipped labels")
     steps: tuple[int, ...] | None = option(None, "pruning in N steps instead of all methods")
     folds: tuple[int, ...] | None = option(None, "pruning by N folds instead of all methods")
@@ -67,7 +63,7 @@ def main(options: Options) -> Report:
     config = dataclasses.replace(config, selection=config.selection or "top")  # it tests the scores
     studies = {
         chosen_shares: options.choose, find_wrong_labels: options.everywhere, in_ways: options.steps or options.folds,
-        bad_workers: options.bad_workers, lds_table: options.lds,
+        lds_table: options.lds,
     }  # fmt: skip
     record, printed = next((study for study, asked in studies.items() if asked), flipped_labels)(config, options)
     yield from printed
@@ -192,25 +188,6 @@ def chosen_shares(config: PruningConfig, options: Options) -> Findings:
             row += format_differences([one["cascade"] for one in of], [one[other] for one in of])
         rows.append(row)
     return {"shares": config.choose_ratio, "choices": figures}, [tabulate_differences(("stage 1", "random"), rows)]
-
-
-def bad_workers(config: PruningConfig, options: Options) -> Findings:
-    """Where the workers with bad data come out when influence is summed by worker."""
-    config = dataclasses.replace(
-        config, bad_data=config.bad_data or "2:label_flip", num_workers=16, batch_size=16, min_shard=5
-    )
-    results: dict[str, dict[str, list[float]]] = {method: defaultdict(list) for method in METHODS}
-    for stage1 in open_stages(config, options.runs):
-        for method in METHODS:
-            view = read_json(write_node_view(stage1, method))
-            scores, bad = np.array(view["worker_influence"]), np.zeros(config.num_workers, dtype=bool)
-            bad[view["bad_workers"]] = True
-            results[method]["auroc"].append(auroc(scores, bad))
-            lowest = set(np.argsort(scores)[: bad.sum()].tolist())
-            results[method]["at the bottom"].append(len(lowest & set(view["bad_workers"])) / bad.sum())
-    rows = [[m, cell(e["auroc"], share=True), format_percent(e["at the bottom"])] for m, e in results.items()]
-    workers = f"AUROC of the workers ({config.bad_data}, {config.num_workers} workers)"
-    return {"bad_workers": results}, [Table(["method", workers, "bad workers that are the lowest"], rows)]
 
 
 def lds_table(config: PruningConfig, options: Options) -> Findings:

@@ -172,6 +172,21 @@ def test_an_owner_may_interrupt_its_request_and_correct_it(team, pruned):
 
 
 @pytest.mark.slow
+def test_all_owners_get_the_same_verdict_on_whose_data_harm(tmp_path):
+    tables = [make_animals(k, is_confused=False) for k in range(3)]
+    is_trained = tables[2].split == "train"
+    tables[2].loc[is_trained, "label"] = np.roll(tables[2].label[is_trained], 1)
+    team = train_team(tmp_path, tables)
+    lines, _ = prune(team, Pruning("if", "1"))
+    assert all("the data of owner lyon harm the others" in said for said in lines)
+    assert len({run.worker_table_path.read_bytes() for run in team.runs}) == 1
+    run = simulate(team)
+    scores_n = score_samples("if", run)
+    expected = [scores_n[shard].sum() for shard in run.job.shards]
+    np.testing.assert_allclose(pd.read_csv(team.runs[0].worker_table_path).score, expected, rtol=1e-3)
+
+
+@pytest.mark.slow
 def test_with_clean_labels_nothing_is_trained(tmp_path):
     team = train_team(tmp_path, [make_animals(k, is_confused=False) for k in range(3)])
     lines, _ = prune(team)

@@ -86,6 +86,12 @@ def of_smoothness(folder: Path) -> Path:
     return jobs
 
 
+def of_workers(folder: Path) -> Path:
+    """Where those of the audit's retrainings without single workers are."""
+    [jobs] = (folder / "run/jobs").glob("without_workers-*")
+    return jobs
+
+
 # ---- the same, done elsewhere -------------------------------------------------------------------------------
 
 
@@ -99,7 +105,7 @@ def test_recipes_come_to_the_bits_of_here(here, there):
     retrainings, coalitions = jobs_of(there)
     assert len(recipes_in(retrainings)) == 4 and len(recipes_in(coalitions)) == 7
     assert len(recipes_in(of_smoothness(there))) == 3
-    assert do(retrainings, of_smoothness(there), coalitions) == 0
+    assert do(retrainings, of_smoothness(there), of_workers(there), coalitions) == 0
     assert audit(there, "--cluster", "recipes") == value(there / "worth", "--cluster", "recipes", "--resume") == 0
     assert audited(there) == audited(here)
     assert figures(there / "worth") == figures(here / "worth") and len(figures(here / "worth")) == 7
@@ -109,7 +115,7 @@ def test_recipes_come_to_the_bits_of_here(here, there):
 def test_an_interrupted_array_goes_on(here, there, monkeypatch, capsys):
     """Each task of it is interrupted after one result; what is there is not made again, and the command waits."""
     retrainings, _ = jobs_of(there)
-    assert do(of_smoothness(there)) == 0
+    assert do(of_smoothness(there), of_workers(there)) == 0
     done, result = [], Recipe.result
 
     def interrupted(self, *args):

@@ -19,7 +19,7 @@ from decentralized.visualization.report import write_report
 from decentralized.visualization.report.__main__ import main as command
 from decentralized.visualization.report.curves import LEFT, MOST_LINES, MOST_POINTS, RIGHT, WIDTH, Line, Panel
 from decentralized.visualization.report.html_page import MOST_BYTES, Picture, Report, Section, Table, Text, write
-from decentralized.visualization.report.summary import describe_audit, describe_influence, find_supported_sums
+from decentralized.visualization.report.summary import describe_audit
 
 VOID = {"meta", "img", "line", "circle", "path", "br", "link", "input"}
 
@@ -363,24 +363,6 @@ def test_sentences_do_not_contradict_themselves():
     assert "chance" in judge(0.85, (-0.1, 0.99)).text and judge(0.85, (-0.1, 0.99)).kind == "bad"
     assert "opposite" in judge(-0.9, (-0.99, -0.8)).text
     assert "good" in judge(0.9, (0.8, 0.95)).text and judge(0.9, (0.8, 0.95)).kind == "good"
-    view = {"if": {"worker_influence": np.array([-1.0, -2.0, -3.0])}}
-    (text,) = describe_influence(view, ["a", "b", "c"], [], {})
-    assert "highest for the data of worker a, lowest for the data of worker c" in text.text
-
-
-def test_harm_is_stated_only_where_an_audit_supports_it_and_its_interval_excludes_zero():
-    def said(lds, interval):
-        audit = {"methods": {"cascade": {"lds": lds, "interval": interval}}}
-        sums = [[0.3, 0.1, 0.5], [-0.2, -0.5, 0.1], [-0.4, -0.7, -0.1]]  # only the last interval is below zero
-        file = {"queries": {"methods": {"cascade": {"workers": sums}}}}
-        view = {"cascade": {"worker_influence": np.array([0.3, -0.2, -0.4])}}
-        audited = find_supported_sums(SimpleNamespace(audit=audit, audit_file=file))
-        return [one.text for one in describe_influence(view, ["a", "b", "c"], [], audited)]
-
-    ranked, harm = said(0.9, (0.8, 0.95))
-    assert "harm" not in ranked and "worker c do harm" in harm and "−0.4 [−0.7, −0.1]" in harm
-    assert said(0.6, (0.3, 0.8)) == said(0.85, (-0.1, 0.99)) == [ranked]
-    assert find_supported_sums(SimpleNamespace(audit=None, audit_file={})) == {}
 
 
 @pytest.mark.slow
