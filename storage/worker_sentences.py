@@ -40,11 +40,10 @@ def describe_removals(record: Mapping[str, Any], method_names: Sequence[str]) ->
     if not known:
         return []
     change, name = min(known)
-    lines = [
-        f"{len(record['names'])} retrainings, each without one worker's data: the others' validation loss is lowest "
-        f"without {spell_workers([name])} ({change:+.3g})"
-    ]
+    outcome = f"is lowest without {spell_workers([name])} ({change:+.3g})" if change < 0 else "never falls"
+    retrainings = f"{len(record['names'])} retrainings, each without one worker's data"
+    lines = [f"{retrainings}: the others' validation loss {outcome}"]
     pairs = zip(method_names, record["correlations"].values(), strict=True)
     if correlations := [f"{method} {value:.2f}" for method, value in pairs if math.isfinite(value)]:
-        lines.append(f"  rank correlation with the workers' summed scores: {', '.join(correlations)}")
+        lines.append(f"  rank correlation with the workers' summed scores: {'; '.join(correlations)}")
     return lines

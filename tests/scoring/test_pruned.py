@@ -363,9 +363,7 @@ def test_retraining_one_by_one_gives_the_same(tmp_path):
     forget_audit(tmp_path / "run")
     prune(tmp_path, *SHORT_AUDIT, "--memory_gb", "1e-9")
     records = [command.load(path / "audit.json") for path in (tmp_path / "run", audited)]
-    sums = [record["queries"]["methods"]["cascade"].pop("workers") for record in records]  # of as many scores at once
     assert records[0] == records[1]
-    np.testing.assert_allclose(*sums, rtol=1e-3, atol=1e-5)
 
 
 @pytest.mark.release

@@ -267,15 +267,15 @@ class AuditFlags:
 
     audit: bool = flag(
         False, help="test the scores: retrain without random groups of samples, and report how well the scores predict "
-        "the results (linear datamodeling score, LDS)",
+        "the results (linear datamodeling score, LDS). Also retrain without each worker's data",
     )
     smoothness: bool = flag(
         False, help="estimate whether scores will predict retraining, without computing any scores (metasmoothness). "
         "--audit includes this estimate", when=UNAUDITED,
     )
     audit_groups: int = flag(
-        40, help="with --audit: number of random groups of samples. Each group costs one retraining", check=RANKED,
-        when=AUDITED,
+        40, help="with --audit: number of random groups of samples. Each group costs one retraining. At most as many "
+        "workers are left out", check=RANKED, when=AUDITED,
     )
     audit_fraction: float = flag(
         0.05, help="with --audit or --smoothness: share of the training samples in each removed group", check=FRACTION,

@@ -71,10 +71,14 @@ def workers(run: Records) -> Table:
         where = f" on {own:,} of {every:,} samples" if own != every else " on all test samples"
         head.append(f"test {run.metric.words}{run.metric.units}{where}")
         columns.append([Cell(run.metric.text(value), float(value)) for value in figure_N])
-    for name, view in run.node_views.items():
-        if len(view["worker_influence"]) == len(run.owners):
+    sums = {name: view["worker_influence"] for name, view in run.node_views.items()}
+    verdict = run.run_folder.read_worker_verdict()
+    if verdict and verdict["scores"] is not None:  # the sums of other methods can blame clean workers
+        sums = {"if": verdict["scores"]}
+    for name, sums_N in sums.items():
+        if len(sums_N) == len(run.owners):
             head.append(f"influence ({name})")
-            columns.append([number(value, "+.3g") for value in view["worker_influence"]])
+            columns.append([number(value, "+.3g") for value in sums_N])
     if run.bad["bad_workers"]:
         head.append("corrupted")
         columns.append([Cell("yes" if k in run.bad["bad_workers"] else "") for k in range(len(run.owners))])

@@ -59,7 +59,7 @@ def test_other_schedules_begin_anew_and_everybody_knows(tmp_path, capsys):
     scores = [read_scores(folder / "influence" / "cascade.zarr")["scores"] for folder in (longer, whole)]
     np.testing.assert_array_equal(*scores)
     moved = {name for name in before if not name.startswith(".")} - {"to_check.csv"}  # which the user may be filling in
-    moved |= {".cleaned.csv.sha256", ".scores.csv.sha256"}
+    moved |= {".cleaned.csv.sha256", ".scores.csv.sha256", ".workers.csv.sha256"}
     assert {path.name for path in (longer / "epochs-2").iterdir()} == moved
 
     replay = ["--config", str(longer / "stage1" / "config.json"), "--results_dir", str(tmp_path), "--run_name", "again"]
