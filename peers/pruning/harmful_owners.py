@@ -1,18 +1,16 @@
 """Give every owner the same verdict on whose data harm the others (attribution/worker_harm.py). Nobody is left out for
 it: that remains the team's decision.
 
-Legend: m training samples and v validation samples of this owner, C classes, D floats of a row.
+Legend: m training samples and v validation samples of this owner, C classes.
 """
 
 from __future__ import annotations
 
 import numpy as np
-from torch import Tensor
 
 from decentralized.attribution.worker_harm import list_verdict_rows
 from decentralized.peers.learning.team_job import TeamJob
 from decentralized.peers.pruning.team_influence import TeamInfluence
-from decentralized.peers.pruning.team_verdict import is_team_guessing
 from decentralized.peers.upgrade import is_older_team
 from decentralized.storage.cleaned_files import write_sparing_edits
 from decentralized.storage.folder_reader import RunFolder
@@ -20,9 +18,7 @@ from decentralized.storage.worker_sentences import describe_harmful
 from decentralized.visualization.spreadsheet import encode_table
 
 
-def publish_harmful_owners(
-    job: TeamJob, model_1D: Tensor, influence: TeamInfluence, is_picked: bool, run: RunFolder
-) -> list[str]:
+def publish_harmful_owners(job: TeamJob, influence: TeamInfluence, is_picked: bool, run: RunFolder) -> list[str]:
     """Judge the owners together, write workers.csv, and return a line. ``is_picked``: the own checks seem so."""
     pool = influence.pool
     if is_older_team(pool.team_format):  # its owners have not agreed to send these sums
@@ -32,8 +28,6 @@ def publish_harmful_owners(
         obstacle = "the validation samples are too few"
     elif pool.count([[int(is_picked)]])[0]:
         obstacle = "some owner's checked samples seem picked by hand"
-    elif is_team_guessing(job, model_1D, pool):
-        obstacle = "the model is no better than guessing"
     else:
         verdict = influence.judge_owners(job.whole_N.tolist(), find_tested(job, influence))
         harmful = [pool.names[k] for k in np.flatnonzero(verdict.is_harmful_N)]

@@ -3,5 +3,6 @@
     seed_loop.py     each seed of the script; publishing.py: print and draw its result
     prune.py         a program's pruning, and a sweep of methods and shares
     cleaned_run.py   --wrong_labels; correcting.py: its command; refitted_models.py: its models with checked labels
+    dropped_workers.py   --drop_workers
     inspections.py   audits and explanations; scoring_only.py: scores without a stage 2
 """

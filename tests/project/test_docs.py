@@ -118,7 +118,7 @@ def test_modules_exist(page):
     dotted = rf"(?<![\w./-])(?:{'|'.join(sorted(FOLDERS))})(?:\.\w+)+"
     named = {name for text in find_quoted(page) for name in re.findall(dotted, text)}
     named |= set(re.findall(rf"(?:-m|from|import)\s+({dotted})", read(page)))
-    files = (".txt", ".json", ".jsonl", ".md", ".npz", ".png", ".py")
+    files = (".txt", ".csv", ".json", ".jsonl", ".md", ".npz", ".png", ".py")
     assert not [name for name in sorted(named) if not name.endswith(files) and not is_defined(name)]
 
 
