@@ -402,7 +402,8 @@ def test_two_prunings_send_only_what_is_listed_and_use_no_mask_twice(tmp_path, m
             eigenvectors += 1
         else:
             fields.update(*map(json.loads, messages.values()))
-    assert fields == {"flags", "has_checked_samples", "has_scores", "is_current", "samples"} and eigenvectors == 4
+    assert fields == {"flags", "has_checked_samples", "has_scores", "is_current", "samples", "score", "variance"}
+    assert eigenvectors == 4
 
 
 def test_check_lists_the_messages_of_a_pruning(tmp_path, monkeypatch, capsys):
