@@ -37,7 +37,9 @@ from decentralized.utils.registry import INFLUENCE, is_of_user
 from decentralized.utils.user_code import parse_options
 
 WITHIN_CELL = ("train_ratio", "pruning_algorithm", "selection")  # flags whose values share a stage 1
-OTHER_JOBS = ("choose_ratio", "audit", "smoothness", "edges", "explain", "wrong_labels", "compare_alone")
+OTHER_JOBS = (
+    "choose_ratio", "audit", "smoothness", "edges", "explain", "wrong_labels", "drop_workers", "compare_alone",
+)  # fmt: skip
 
 
 def run_experiment(argv: Sequence[str]) -> int:

@@ -28,7 +28,6 @@ from decentralized.benchmarks.scores.stages import parse_temporary
 from decentralized.benchmarks.tables import Table
 from decentralized.data.core.arrays import Arrays, Owners
 from decentralized.data.tasks.classification import Classification
-from decentralized.scoring.audit import sum_by_worker
 from decentralized.scoring.averaged_models import find_final_model
 from decentralized.scoring.query_scores import score_predictions, select_test_samples
 from decentralized.scoring.retrain import train_replicas
@@ -164,7 +163,8 @@ def measure_removals(stage1: Stage1, attack: Attack) -> Iterator[list[object]]:
     yield ["nothing", None, None, *measure_model(job, predicted_v, attack)]
 
     rankings = rank_samples(stage1, choose_query(predicted_v, job.dataset.test_targets_m, attack))
-    suspects = {name: int(sum_by_worker(stage1, scores_n[None]).argmin()) for name, scores_n in rankings.items()}
+    totals = {name: worker_of_n[ids_m].bincount(scores_n[ids_m]) for name, scores_n in rankings.items()}
+    suspects = {name: int(total_N.argmin()) for name, total_N in totals.items()}
     count = round(REMOVED * len(attack.planted_ids))
     for name, scores_n in rankings.items():
         removed_ids = ids_m[scores_n[ids_m].argsort(stable=True)[:count]]
