@@ -6,6 +6,7 @@ Eight workers with Dirichlet shards train on a part of CIFAR-10. Some images of 
 attacker's label. The query is the first test image that the trigger turns from its true class into the attacker's. Each
 ranking removes one and a half times as many samples as were planted. Further flags are those of main_pruned.py.
 
+A ranking that finds less than a fifth of the planted images gets no retraining.
 The test set holds clean images, followed by triggered copies of those that are not of the attacker's class.
 
 Legend: n samples of the data set, m training samples, k images, v test images, N workers, F features.
