@@ -483,9 +483,9 @@ class Run:
         ``keep="auto"`` removes just the harmful samples and the wrong labels. The result is this run if there are
         none, or if the new model has a higher validation loss and no clearly higher accuracy.
 
-        The default ``selection`` of a classifier is ``"triage"``: it removes these samples first, and keeps a cover of
-        the rest. Other tasks use ``"cover"``. You can also pass ``"grow"``, ``"top"``, ``"ccs"`` or
-        your own function.
+        The default ``selection`` of a classifier is ``"triage"``: it removes these samples first. Of the rest, it keeps
+        the most influential samples, or a cover if few stay. Other tasks use ``"cover"``. You can also pass
+        ``"grow"``, ``"top"``, ``"ccs"`` or your own function.
 
         ``model_B`` trains another network on the kept samples. It takes all that ``model`` takes in ``train``.
 

@@ -48,7 +48,7 @@ HOW_TO_READ = """\
 | `--flag`, `--no-flag` | The flag is a switch. The first form turns it on, and the second form turns it off. You can also write `--flag True` or `--flag False`. |
 | `--flag NAME`, `--no-flag` | The second form cancels a value that `--config` has read from a recorded run. |
 | not set | The flag has no value unless you give one. |
-| *Condition* | The flag has an effect only in some runs. If you give it in another run, the command prints a warning. |
+| *Condition* | The flag has an effect only in some runs. Elsewhere it is refused, or gets a warning if it does not describe the training. |
 
 You may write dashes instead of underscores in the name of a flag. An unknown flag is an error.
 
