@@ -381,7 +381,7 @@ def describe_check(check: SampleRecord) -> list[str]:
     if confused_count := np.count_nonzero(check.confused_class_m >= 0):
         lines.append(
             f"the column 'predicted' marks the {confused_count:,} samples in doubt; to settle it, check a few labels: "
-            "docs/manual/wrong-labels.md#cheap-labels-a-few-checked"
+            "docs/manual/wrong-labels.md#cheap-labels-a-few-trusted"
         )
     if called and task.kind == "regression" and is_dominated(check):
         lines.append("these targets are so far off that they have spoilt the training, so the suggestions are rough: "

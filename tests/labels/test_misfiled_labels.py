@@ -212,7 +212,7 @@ def test_the_rows_of_a_named_confusion_are_listed_with_the_predicted_class(tmp_p
     assert command.main([str(run.folder)]) == 0
     output = capsys.readouterr().out
     assert "12 samples with the label 9 look like 0" in output
-    assert "probability  predicted" in output and "#cheap-labels-a-few-checked" in output
+    assert "probability  predicted" in output and "#cheap-labels-a-few-trusted" in output
     table = pd.read_csv(run.folder / "label_check.csv")
     assert table["label"][table["predicted"] == 0].tolist() == [9] * 12
     assert (table["predicted"].notna() | (table["suggested"] != table["label"])).is_monotonic_decreasing
