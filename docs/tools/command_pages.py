@@ -88,7 +88,7 @@ def write_overview() -> str:
 
 def format_direct_form(name: str) -> str:
     """Return how a command is typed as a script or as a module of its own, if it can be run so."""
-    module = COMMANDS[name][0]
+    module = "visualization.plot_utils" if name == "plot" else COMMANDS[name][0]  # it starts plot_command
     source = ROOT / f"{module.replace('.', '/')}.py"
     if not source.is_file() or '__name__ == "__main__"' not in source.read_text(encoding="utf-8"):
         return f"python -m decentralized {name}"

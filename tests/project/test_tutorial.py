@@ -27,8 +27,8 @@ def run_command(words, monkeypatch):
     if command := {"main.py": "train", "main_pruned.py": "prune"}.get(words[0]):
         words = ["-m", "decentralized", command, *words[1:]]
     if words[0] == "-m":
-        module = importlib.import_module(f"decentralized.{COMMANDS[words[2]][0]}")
-        assert module.main(words[3:]) == 0
+        name, *flags = (COMMANDS[words[2]][0], *words[3:]) if words[1] == "decentralized" else words[1:]
+        assert importlib.import_module(f"decentralized.{name}").main(flags) == 0
         return
     monkeypatch.setattr(sys, "argv", words)
     script = ROOT / words[0] if words[0].startswith("examples/") else words[0]
