@@ -88,6 +88,7 @@ nav:
       - docs/details/files.md
       - docs/details/reading.md
       - docs/details/methods.md
+      - docs/details/networks.md
       - docs/details/pruning.md
       - docs/details/labels.md
       - docs/details/flower.md
@@ -97,6 +98,7 @@ nav:
       - Solar cells: examples/defects/README.md
       - Spoken language: examples/speech/README.md
       - Written text: examples/text/README.md
+      - Chest X-rays: examples/xrays/README.md
   - Reference:
       - Commands: docs/reference/commands.md
       - Flags:

@@ -12,6 +12,8 @@ those that were not alike. Visits are exchanged where that promises to save the 
 is walked on the seeds that it is learned on, and kept if it needs less there. Nobody is asked on the way: the result is
 a fixed order, which needs no agent.
 
+The search starts from the best simple order, and changes up to a quarter of the visits in each attempt.
+
 Legend: N nodes, H hops, P trainable floats, S walks to learn from.
 """
 

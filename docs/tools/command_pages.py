@@ -53,7 +53,17 @@ HOW_TO_READ = """\
 You may write dashes instead of underscores in the name of a flag. An unknown flag is an error.
 
 Every command prints its flags with `--help` or `-h`. The commands `train`, `prune`, `grid`, `valuation` and
-`homogeneous` show only their common flags there, and all flags with `--help_all`."""  # noqa: E501
+`homogeneous` show only their common flags there, and all flags with `--help_all`.
+
+## Exit codes
+
+| Code | Meaning |
+| --- | --- |
+| 0 | The command succeeded. |
+| 1 | A check failed, such as the verification of a ledger. |
+| 2 | You must change a flag or a file. |
+| 75 | You must first run the command's [job files](../manual/distributing.md#job-files). |
+| 130 | You pressed Ctrl-C. |"""  # noqa: E501
 
 
 def write_command_pages() -> dict[str, str]:

@@ -5,7 +5,7 @@ which worker; digests of its state before, of the row that it sent, of the rows 
 own signature of having sent this row to all), of its state after; the Merkle root of its samples; and the digest of the
 same worker's record before. A line of rounds.jsonl closes a round: the Merkle root over all workers' records, and a
 hash that chains it to the round before. Nothing in a record depends on a clock or on chance, so a run that goes on
-after a kill signs the same bytes again.
+after a kill signs the same bytes again, and two different records of one round prove fraud.
 
 A ledger is a folder: config.json (the run's), keys.json (public keys), records-0.jsonl, ... (one a process),
 rounds.jsonl, store/ (states).

@@ -5,6 +5,9 @@ main directions of its inputs. Each change has a normal prior around the common 
 samples, of which an owner has too few: the layer is fitted under several fixed priors, and the fits are averaged by
 their evidence. The result is again one linear layer.
 
+The fit uses at most 20,000 samples. Only the owner's 16 commonest classes get new weights, and the 100 commonest get
+their own offsets. Class weights and ``--drop_samples`` apply.
+
 Legend: n samples, H inputs of the layer, d main directions, C outputs, W classes that get weights, K coefficients that
 are fitted, P priors.
 """

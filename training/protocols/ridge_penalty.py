@@ -9,6 +9,10 @@ directions, a few such errors of zero make an exact fit look perfect. So the wea
 average. They are chosen by the features alone, so the errors of the others remain a fair sample. As nothing is known
 of the error along the directions that are left out, the penalty must be large enough to damp them.
 
+The weakest 10 % of the directions are left out. For classification 60 % are tried too, and that penalty counts if it is
+more than three times as large. This tolerates up to 50 % near duplicates in classification, and 10 % in regression,
+even across owners. summary.json records the penalty under ``penalties``.
+
 Legend: F features, C outputs, R directions in which the features vary, K of them that are kept, P penalties.
 """
 

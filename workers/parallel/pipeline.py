@@ -8,6 +8,11 @@ models.
 Schedules and messages are those of torch.distributed.pipelining. Its shapes are static: they are given, so that no
 object of a peer is unpickled, and a batch that does not divide evenly is filled up with zeros of weight 0.
 
+The default cuts minimize the multiplications of the most expensive part. With S equal parts and M microbatches, each
+part is idle for the fraction ``(S-1)/(S-1+M)`` of a step. The simulated time counts this overlap, and two messages per
+cut. ``gpipe`` (Huang et al. 2019) stores the activations of all microbatches, and ``1f1b`` those of at most S.
+``interleaved`` (Narayanan et al. 2021) waits less, but sends more messages. Scoring always uses the unsplit network.
+
 Legend: N workers, R of them here, B batch, M microbatches, b samples of one, S stages, P processes of a pipeline,
 D floats a row.
 """
