@@ -2,6 +2,8 @@
 
 Kept as safetensors: the weights of its network, and in the metadata what it can be used for. Nothing is unpickled.
 
+It learns with a target network and three-step returns.
+
 One shared MLP rates all nodes: with one output per node, the agent rarely learned to reach the goal. A resumed agent
 learns again from the saved episodes, since a checkpoint would depend on the internals of Stable-Baselines3.
 

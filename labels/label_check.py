@@ -1,5 +1,24 @@
 """Choose the rule that judges the labels of a finished run, and fill the record (sample_record.py) by it.
 
+docs/details/methods.md has the four steps for classes. These cases differ from them:
+
+- Multi-label targets are checked as separate binary classifications.
+- A regression target is wrong if its error exceeds five robust standard deviations of the errors at similar
+  predictions. An extreme target stays if its prediction is extreme too, and held-out samples show that the model
+  foresees such targets.
+- Ridge uses exact leave-one-out predictions in place of steps 1 and 2. Near duplicates and named groups are left out
+  together, as are similar images in bursts of up to about 50. A classifier is then refitted with less weight on
+  suspicious samples.
+- Poorly learned classes have the threshold 0.9 in step 4. Their recall is below 20 %, or below 50 % for a class with
+  less than three quarters of the average size.
+- Identical samples with different classes all get one class, by a weighted vote. Equal rows of a table are exempt,
+  because both labels can be right.
+- A misfiled batch is at least six samples with one label whose outputs are typical of one other class. Few samples may
+  lie halfway, and the opposite mistake must be rare. With weak evidence, the check only names the two classes.
+- A real owner often has so few samples that calibration would hide wrong labels. It skips most of the calibration if
+  the model's balanced accuracy at the other owners is 40 points above chance. The model must also agree with half of
+  this owner's labels.
+
 Legend: S states, m samples (training, validation, test), C outputs, F features of a table.
 """
 

@@ -8,6 +8,14 @@
 For an image model, the command also writes model_predict.py beside the ONNX file. This script predicts for image files,
 and needs only onnxruntime and Pillow. An export is kept only if its outputs match the model's
 (docs/manual/predicting.md).
+
+Only images with 1 or 3 channels get a script, and arrays with scale=False get none. An existing script is never
+overwritten. If you load photographs without it, apply their EXIF rotation. Weights above 1.5 GB go into
+model.onnx.data, so keep the two files together. Your own network must not branch on tensor values, loop over the batch,
+or use an operator that ONNX lacks.
+
+In a folder for transformers, the logits of a regression are its predictions in the target's unit. An earlier export in
+that folder is replaced. In both forms, predictions for large JPEG files and transparent images can differ slightly.
 """
 
 from __future__ import annotations

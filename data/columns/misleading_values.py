@@ -1,5 +1,8 @@
 """Find what a model must not learn from: codes such as -999 for a missing number, and columns that name the owner.
 
+A code must lie far from the other values, or be clearly apart as the only negative one. Zero is never a code, and class
+labels and plain NumPy arrays are not searched. Rows whose regression target is a code are left out.
+
 Legend: R rows, D distinct values.
 """
 

@@ -1,6 +1,12 @@
 """Read the digits and the data sets in MNIST's format, and explain what goes wrong with published files.
 
 The order of the samples, and so their ids, is that of the original files.
+
+For CIFAR, ``--dataset_path`` names the folder of the batches, under any name, or the folder above it. With
+``--dataset_name``, CIFAR and SVHN are also found one folder deeper, or by the path of one of their files. If their
+folder holds images in the right number of classes, it is read as an image folder. The images in the folder ``val`` of
+TinyImageNet may be sorted into class folders, and then need no ``val_annotations.txt``. Its training images need no
+subfolder ``images/``.
 """
 
 from __future__ import annotations

@@ -5,6 +5,24 @@ fraction, and whether 03/04/21 is in March. Other columns have a say only where 
 
 A column has trimmed texts, or floats where a DataFrame declares numbers.
 
+If all cells are like 3.570 and --decimal_mark is not given, the first fitting rule applies:
+
+1. In a comma-separated file, it is 3.57. The exception is a column that also has whole numbers below 1000, while other
+   columns have decimal commas.
+2. If the other columns agree on a mark, that mark applies.
+3. Beside small whole numbers such as ``850``, it is 3570.
+4. Otherwise it is 3.57. For a time series, the program asks for the flag.
+
+For dates, the program tries each order of day, month and year on the whole column. It keeps those that give at least
+90 % as many valid dates as the best. Among them it prefers, in turn:
+
+1. an order that puts every date on the first of a month
+2. an order with a much shorter time span
+3. the order with the most valid dates
+4. the order of another, unambiguous column
+
+If several remain, it asks for ``--date_order``.
+
 Legend: R rows, D distinct cells.
 """
 

@@ -6,6 +6,12 @@ contradicts join late, since a few hard samples mislead where many refine (CCS: 
 
 Hard samples weigh most. But a network that fits them only by memorizing learns little else from a few of them. Its
 small covers weight all samples alike, and keep the proportions of the classes (see Sorscher et al., arXiv 2206.14486).
+That holds for covers of less than half, if 7 % of the samples are memorized: the model predicts their labels, but no
+longer does once the label check takes memorization out. ``grow`` always starts from the weighted cover.
+
+A class with less than half the average size keeps at least the requested share. Other classes keep at least about half
+of that share. The less sure the model is, the more equal the shares are. Classes are covered in parts of at most 2,048
+samples.
 
 The constants were chosen on other seeds than those of docs/measurements/pruning-results.md.
 

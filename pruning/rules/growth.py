@@ -5,6 +5,14 @@ same result.
 
 The constants were chosen on other seeds than those of docs/measurements/pruning-results.md.
 
+1. Each worker starts with half of its cover. Rare classes start with their full share.
+2. The workers train on the kept samples from the initial weights, for half as long as stage 1.
+3. Each worker adds the samples on which this model falls furthest behind stage 1. Each choice lowers the priority of
+   similar samples. Doubtful labels are passed over, unless the cover would keep them.
+
+Steps 2 and 3 run six times. A run of one round, or of ridge, makes three full trainings instead. Each share grows
+separately, regardless of ``--model_B`` and ``--stage2_epochs``.
+
 Legend: m training samples, k samples of a worker, N workers, F features.
 """
 

@@ -4,6 +4,8 @@ All times are processor seconds of a Xeon at 2 GHz. They are calculated from the
 clock, so every machine leaves out the same models. ``python -m benchmarks.speed.simple_fits`` compares them with
 measured times.
 
+Together the models may take about ten seconds or, without --patience, half of the training if that is more.
+
 Legend: n training samples, F features.
 """
 

@@ -1,6 +1,9 @@
 """Fit simple models to the samples of a run, which a network should beat: those of scikit-learn for tables and texts;
 the last value and a linear regression on the windows for time series.
 
+With --class_weights balanced, all models get these weights and are compared by balanced accuracy. There is no interval
+with fewer than 20 test samples, or without an averaged model. A stage 2 fits its own only with --all_simple_models.
+
 Legend: n training samples, m test samples, C labels, T steps, F features, K inputs of the regression, H steps ahead.
 """
 
