@@ -133,13 +133,19 @@ def test_pages_that_the_source_cites_exist():
     assert cited and not [(name, page) for name, page in sorted(cited) if page not in DOCS]
 
 
+def test_headings_that_the_source_cites_exist():
+    sources = [path for path in list_files() if path.suffix == ".py" and ROOT / "tests" not in path.parents]
+    cited = {link for path in sources for link in re.findall(r"\b(docs/[\w/-]+\.md)#([\w-]+)", read(path))}
+    assert not [(page, anchor) for page, anchor in sorted(cited) if anchor not in find_anchors(ROOT / page)]
+
+
 def test_the_list_of_pages_is_complete():
     listed = {f"docs/{link}" for link in LINK.findall(read("docs/README.md"))}
     further_reference = {page for page in DOCS if page.startswith("docs/reference/")} - {"docs/reference/commands.md"}
     assert set(DOCS) - further_reference - listed == {"docs/README.md"}
 
 
-WORD_LIMITS = {"README.md": 1400, "docs/manual/": 38_000, "docs/details/": 12_000, "docs/measurements/": 24_000}
+WORD_LIMITS = {"README.md": 1400, "docs/manual/": 35_000, "docs/details/": 12_000, "docs/measurements/": 24_000}
 
 
 @pytest.mark.parametrize("place", WORD_LIMITS)
