@@ -3,6 +3,7 @@
     stage2_plan.py       begin here: the plan of a training, and how its controls differ
     stage2_course.py     its start, length and schedule
     fallback.py          when --train_ratio auto hands back stage 1
+    paired_results.py    the intervals and the verdict, from sums over the test samples
 
 Real owners carry out that plan in peers/pruning/. A simulation does so here:
 
