@@ -7,4 +7,12 @@ The way from the scores to the verdict:
     outputs/       write the user's files
 
 jobs/ and the folder experiments/ take this way for the commands and for Python.
+
+To follow one sample from its score to its removal, read:
+
+    utils/influence.py          its score
+    choosing/kept_samples.py    select_kept_samples, which calls the next three
+    choosing/sample_table.py    its row of the table
+    rules/triage.py             its place in the order
+    rules/request.py            where a share cuts that order
 """
