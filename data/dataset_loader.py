@@ -79,8 +79,8 @@ def load_dataset(
         raise UsageError(f"--dataset_path {str(path)!r} is not a valid path: {error}") from error
     except OSError:
         pass  # the reader says what is missing
-    # Digits come with scikit-learn, and read faster than a cache; arrays of a program without files may change unseen.
-    if name == "digits" or is_own(name) or (not isinstance(DATASETS[name], str) and not path.exists()):
+    # Digits and .npz files read faster than a cache; arrays of a program without files may change unseen.
+    if name in ("digits", "arrays") or is_own(name) or (not isinstance(DATASETS[name], str) and not path.exists()):
         arrays = reader(path, options)
         if unscaled and (kept := keep_form(arrays, unscaled)):
             if options.image_size is not None:
@@ -217,7 +217,7 @@ def _read_with_cache(
 
 def _decoded(name: str, arrays: Arrays, options: ReadOptions) -> Arrays:
     """What a reader gave, checked and resized."""
-    own = not isinstance(DATASETS.get(name), str)  # a reader of the user's script
+    own = name == "arrays" or not isinstance(DATASETS.get(name), str)  # they come from the user's script
     if own:
         arrays = given(arrays)
     if wrong := describe_misfit(arrays):

@@ -116,6 +116,8 @@ def _published(place: Path) -> dict[str, str]:
 def _kinds(place: Path, text_column: str | None, label_column: str | None) -> dict[str, str]:
     """Return the data sets for own files that could read these, each with what it would read. Raises UsageError
     where there are none."""
+    if place.suffix.lower() == ".npz" and place.is_file():
+        return {"arrays": "arrays of NumPy"}
     if is_saved_dataset(place):
         return {_find_saved_kind(place, text_column): "a data set of Hugging Face datasets"}
     files = [str(place)] if place.is_file() else sorted(file for file in files_under(place) if not is_about(file))

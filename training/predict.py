@@ -60,15 +60,16 @@ def main(argv: list[str]) -> int:
     mention_later_model(arguments.model)
     if arguments.owner is not None:
         model = personalize_model(model, arguments.model, arguments.owner)
-    if model.kind not in PREDICTIONS:
+    has_arrays = bool(arguments.files) and all(file.lower().endswith(".npz") for file in arguments.files)
+    kind = "arrays" if has_arrays and model.kind in ("", "images") else model.kind
+    if kind not in PREDICTIONS:
         raise UsageError(
-            f"{arguments.model} does not record how files are converted to samples: use it in Python "
-            "(docs/manual/predicting.md), "
-            "or train it again."
+            f"{arguments.model} does not record how files are converted to samples: give arrays in a .npz file, use it "
+            "in Python (docs/manual/predicting.md), or train it again."
         )
     if model.kind != "text" and not arguments.files:
         raise UsageError("no files were given: add files, or a folder of files.")
-    return load_entry(PREDICTIONS, model.kind, "kind of data")(model, arguments)
+    return load_entry(PREDICTIONS, kind, "kind of data")(model, arguments)
 
 
 if __name__ == "__main__":

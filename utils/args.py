@@ -48,8 +48,8 @@ class SampleFlags:
     """The data set, and which of its samples are trained on."""
 
     dataset_name: str = flag(
-        "digits", help="data set to train on. 'imagefolder', 'audiofolder', 'timeseries', 'text' and 'table' read your "
-        "own files from --dataset_path. If you give only --dataset_path, the kind of data is detected",
+        "digits", help="data set to train on. 'imagefolder', 'audiofolder', 'timeseries', 'text', 'table' and 'arrays' "
+        "read your own files from --dataset_path. If you give only --dataset_path, the kind of data is detected",
         choices=registry.DATASETS, marks="named",
     )
     dataset_path: str | None = flag(

@@ -31,6 +31,7 @@ DATASETS: dict[str, Any] = {  # a reader (path, options) -> Arrays: data/dataset
     "timeseries": "decentralized.data.readers.time_series.windows:timeseries",
     "table": "decentralized.data.readers.feature_table:table",
     "text": "decentralized.data.readers.text_dataset:text",
+    "arrays": "decentralized.api.inputs.array_file:read_arrays",
 }
 
 # Networks that torchvision has ImageNet weights for, and what torchvision calls them.
@@ -44,6 +45,7 @@ PRETRAINED = {
 }
 
 RECOGNITION = {  # (path, column with texts) -> a name of DATASETS: what --dataset_path holds, where no name is given
+    "arrays": "decentralized.api.inputs.array_file:find_usual_network",  # (path) -> the network for a .npz file
     "colours": "decentralized.training.core.data_split:has_colour_images",  # (config)
     "owners": "decentralized.training.core.data_split:count_owners",  # (config)
     "columns": "decentralized.data.columns.column_file:find_flags",  # (path) -> the flags that --columns stands for
@@ -69,6 +71,7 @@ PREDICTIONS = {  # (TrainedModel, arguments) -> exit code: python -m training.pr
     "series": "decentralized.training.prediction.forecast:forecast",
     "text": "decentralized.training.prediction.text_output:read_or_write",
     "table": "decentralized.training.prediction.table_rows:print_predictions",
+    "arrays": "decentralized.api.inputs.array_file:print_predictions",  # by the ending of the files
 }
 
 DECODERS = {  # (files, SampleKind) -> where each sample lies, and the samples: by the 'kind' in Arrays.reading
@@ -224,7 +227,7 @@ VALUATIONS = {  # (Study) -> a value for each institution: valuation/methods.py
     "size": "decentralized.valuation.methods:size",
 }
 
-INFLUENCE: dict[str, Any] = {  # a Method or a function (attribution/method.py); colours follow its order
+INFLUENCE: dict[str, Any] = {  # a Method or a function (attribution/method.py)
     "cascade": "decentralized.attribution.cascade:METHOD",
     "dice": "decentralized.utils.influence:DICE",
     "delete": "decentralized.utils.influence:DELETE",
@@ -395,7 +398,7 @@ def is_published_data(name: str) -> bool:
     """Return whether a data set is built in with its labels, and not a reader of the user's own data."""
     reader = DATASETS.get(name)
     is_built_in = isinstance(reader, str) and reader.startswith("decentralized.")
-    return is_built_in and name not in ("imagefolder", "audiofolder", "table", "text", "timeseries")
+    return is_built_in and name not in ("imagefolder", "audiofolder", "table", "text", "timeseries", "arrays")
 
 
 def is_table_data(name: object) -> bool:

@@ -22,7 +22,7 @@ from decentralized.utils.config.fields import select_group
 from decentralized.utils.registry import DATASETS, get_reader_name
 
 A = TypeVar("A", bound=Arrays)
-OF_USERS = ("imagefolder", "audiofolder", "table", "text")  # all other named data sets have published labels
+OF_USERS = ("imagefolder", "audiofolder", "table", "text", "arrays")  # all other named data sets have published labels
 
 
 @dataclass(frozen=True)

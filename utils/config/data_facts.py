@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import dataclasses
+from pathlib import Path
 from types import SimpleNamespace as Settings
 from typing import Any
 
@@ -31,6 +32,14 @@ def find_owner_column(s: Settings) -> str | None:
     if not s.columns or not is_table_data(s.dataset_name):
         return None
     return load(RECOGNITION, "columns", "recognition")(s.columns).get("owner_column")
+
+
+def find_array_network(s: Settings) -> str | None:
+    """Return the network for the rows or short sequences of a .npz file. Return None for all other data."""
+    if s.data != "arrays" or not s.dataset_path:
+        return None
+    find_network = load(RECOGNITION, "arrays", "recognition")
+    return compute_once("network for arrays", s.dataset_path, lambda: find_network(Path(s.dataset_path).expanduser()))
 
 
 def has_photographs(s: Settings) -> bool:

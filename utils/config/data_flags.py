@@ -21,9 +21,10 @@ from decentralized.utils.errors import UsageError, name_flag
 from decentralized.utils.registry import get_reader_name, is_table_data
 
 AT_HAND = ("digits", "air")
+OF_FILES = ("imagefolder", "audiofolder", "timeseries", "text", "table", "arrays")
 WITH_FOLDER = When(lambda c: c.dataset_name not in AT_HAND, "{dataset_name} is installed with the project")
 DOWNLOADED = When(
-    lambda c: c.dataset_name not in (*AT_HAND, "elpv", "imagefolder", "audiofolder", "timeseries", "text", "table"),
+    lambda c: c.dataset_name not in (*AT_HAND, "elpv", *OF_FILES),
     "--dataset_name {dataset_name} is not downloaded",
 )
 SERIES = When(lambda c: get_reader_name(c.dataset_name) in ("air", "timeseries"), "it applies to time series")

@@ -118,6 +118,8 @@ def choose_network(s: Settings) -> str:
         if Path(s.weights or "").is_file():
             return network_kinds.find_table_network(s.weights) or "mlp"
         return "mlp" if s.stages > 1 else ProvisionalName("mlp_table")  # which cannot be split
+    if network := data_facts.find_array_network(s):
+        return (network_kinds.find_table_network(s.weights) if Path(s.weights or "").is_file() else None) or network
     # cnn_quick has BatchNorm, which DP-SGD forbids, and which fails if an owner has only one class.
     may_normalize = s.dp_noise is None and not s.owner_column and s.partition != "natural"
     return "cnn_quick" if may_normalize and data_facts.has_photographs(s) else "cnn"

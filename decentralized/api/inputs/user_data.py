@@ -89,6 +89,12 @@ class GivenData:
         rows_s = np.concatenate([self.rows, test_rows])
         return replace(self, rows=rows_s[place_s[:n]], test_index=names_s[place_s[n:]])
 
+    def choose_fit(self, options: ReadOptions) -> Arrays:
+        """Return the arrays, and images with the ``image_fit`` that is asked for. Their name does not depend on it."""
+        if options.image_fit and "fit" in self.arrays.reading:
+            return replace(self.arrays, reading={**self.arrays.reading, "fit": options.image_fit})
+        return self.arrays
+
     @property
     def usual_model(self) -> str | None:
         """The network for rows of numbers, and for sequences that are too small to be taken for images; None for other
@@ -99,8 +105,8 @@ class GivenData:
         return "gru" if len(shape) == 2 and min(shape) < SMALLEST_IMAGE else None
 
 
-def register_data(data: Any, label_column: str | None = None) -> GivenData:
-    """Make a data set of what a program passes, and register it. Raises UsageError where that is not possible."""
+def read_data(data: Any, label_column: str | None = None) -> GivenData:
+    """Make a data set of what a program passes. Raises UsageError where that is not possible."""
     arrays, index, rows, test_index = _read(data, label_column)
     tensors = {"inputs": arrays.inputs_n, "targets": arrays.targets_n}
     tensors |= {"test_inputs": arrays.test_inputs_m, "test_targets": arrays.test_targets_m}
@@ -108,17 +114,16 @@ def register_data(data: Any, label_column: str | None = None) -> GivenData:
     if isinstance(data, Gathered) and (data.has_owners or data.parts[0].val_count):
         content += [data.list_owners(), data.parts[0].val_count, *data.owner_order]
     name = f"data-{digest_json(content)[:6]}"
-    register_entry(DATASETS, name, lambda path, options: _choose_fit(arrays, options))
     input_field = data.parts[0].input_field if isinstance(data, Gathered) else None
     class_numbers = data.class_numbers if isinstance(data, Gathered) else {}
     return GivenData(name, arrays, index, rows, test_index, input_field, str(label_column or ""), class_numbers)
 
 
-def _choose_fit(arrays: Arrays, options: ReadOptions) -> Arrays:
-    """Return images with the ``image_fit`` that is asked for. The name of the data does not depend on it."""
-    if options.image_fit and "fit" in arrays.reading:
-        return replace(arrays, reading={**arrays.reading, "fit": options.image_fit})
-    return arrays
+def register_data(data: Any, label_column: str | None = None) -> GivenData:
+    """Make a data set of what a program passes, and register it under its name."""
+    samples = read_data(data, label_column)
+    register_entry(DATASETS, samples.name, lambda path, options: samples.choose_fit(options))
+    return samples
 
 
 def _read(data: Any, label_column: str | None) -> tuple[Arrays, pd.Index, np.ndarray, pd.Index]:

@@ -15,7 +15,6 @@ from tests.data.exports import read
 
 ROWS = np.random.default_rng(0).normal(size=(200, 6))
 WRITERS = {
-    "a.npz": lambda file: np.savez(file, X=ROWS),
     "a.npy": lambda file: np.save(file, np.arange(500)),
     "a.pt": lambda file: torch.save(torch.from_numpy(ROWS), file),
     "a.pkl": lambda file: file.write_bytes(pickle.dumps(ROWS)),
