@@ -25,11 +25,11 @@ from decentralized.utils.errors import UsageError
 DERIVED = (  # what is computed from stage 1 and lies beside it
     "alone", "influence", "jobs", "audit.*", "retrainings-*.json", "queries-*.json", "smoothness*.json",
     "shares-*.json", "sweep.*", "comparison*", "node_view_*", "edges.png", "explain.*", "scores_*.png",
-    "extremes_*.png", "report.html", "outdated", "label_check.json", "label_check.png", "loss.png", "refit_*",
+    "extremes_*.png", "report.html", "outdated", "label_check.json", "label_check.png", "loss.png*", "refit_*",
     "times.json",
 )  # fmt: skip
 OVER_SEEDS = (
-    "audit.json", "sweep.*", "comparison*.json", "summary.json", "seeds.png", "loss.png", "report.html", "times.json",
+    "audit.json", "sweep.*", "comparison*.json", "summary.json", "seeds.png", "loss.png*", "report.html", "times.json",
 )  # fmt: skip
 
 
@@ -348,8 +348,10 @@ class RunFolder:
     def read_evaluations(self) -> list[schema.Evaluation]:
         """Read the curves of the training, an entry for each logged round."""
         self.check_stage()
-        lines = [Record(self.metrics_path, line, f"line {k}") for k, line in enumerate(self.read_log(), start=1)]
-        return schema.convert_evaluations(lines, self.read_metric().name)
+        log = self.read_log()
+        lines = [Record(self.metrics_path, line, f"line {k}") for k, line in enumerate(log, start=1)]
+        evaluations = schema.convert_evaluations(lines, self.read_metric().name)
+        return [schema.pick_numbers(line) | checked for line, checked in zip(log, evaluations, strict=True)]
 
     def read_log(self) -> list[dict[str, Any]]:
         """Read the lines of metrics.jsonl. Raise DamagedFile if they end before the finished training does."""

@@ -6,6 +6,7 @@ Records are dictionaries, because users' plots get them as such. Legend: N worke
 from __future__ import annotations
 
 import math
+import sys
 from pathlib import Path
 from typing import Annotated, Any, TypedDict
 
@@ -374,6 +375,12 @@ def convert_evaluations(lines: list[Record], metric: str) -> list[Evaluation]:
             line.check_length(f"{line.name}.{key}", found[key], workers)
         evaluations.append(found)
     return evaluations
+
+
+def pick_numbers(line: dict[str, Any]) -> Evaluation:
+    """Return the finite numbers of a line of metrics.jsonl, which include those that an observer has added."""
+    numbers = {key: value for key, value in line.items() if type(value) in (int, float)}
+    return {key: float(value) for key, value in numbers.items() if abs(value) <= sys.float_info.max}
 
 
 def convert_graph(record: Record) -> Graph:

@@ -479,7 +479,7 @@ def train(
     version trains differently.
     """
     trainer = Trainer(job, run_dir, snapshots, notes or {})
-    trainer.observers += observers
+    trainer.observers[:0] = observers  # first, so that what they add to a line of metrics is written
     with advise_after_failure(job):
         return trainer.train()
 

@@ -1,4 +1,7 @@
-"""The two figures of an experiment: the loss over the epochs, and the test result against the kept share."""
+"""The two figures of an experiment: the loss over the epochs, and the test result against the kept share.
+
+Given the records of several experiments, a figure has the curves of all of them.
+"""
 
 from __future__ import annotations
 
@@ -8,16 +11,17 @@ from pathlib import Path
 from matplotlib.figure import Figure
 
 from decentralized.storage.folder_reader import RunFolder
-from decentralized.storage.pruning_sentences import EQUAL_STEPS, format_share
+from decentralized.storage.pruning_sentences import EQUAL_STEPS, describe_kept, format_share
 from decentralized.utils.registry import Share
-from decentralized.visualization.drawing.fonts import plain
+from decentralized.visualization.drawing.captions import add_caption
 from decentralized.visualization.drawing.measures import Measure, read_shown
-from decentralized.visualization.drawing.method_looks import ALL_SAMPLES, Look, style_methods
-from decentralized.visualization.drawing.panel_grid import Names, choose_font_size, rename_curves
+from decentralized.visualization.drawing.method_looks import CONTROLS, Look, style_methods
+from decentralized.visualization.drawing.panel_grid import Names, choose_width, rename_curves
 from decentralized.visualization.drawing.paper_figure import ONE_COLUMN
 from decentralized.visualization.drawing.style import styled
-from decentralized.visualization.experiment_results import ALL, STAGE1, Entry, Setting, read_settings
-from decentralized.visualization.plot_utils import Curve, Panel, choose_loss_kind, draw_setting_panels
+from decentralized.visualization.experiment_results import ALL, STAGE1, Entry, Setting
+from decentralized.visualization.experiment_variants import join_experiments
+from decentralized.visualization.plot_utils import LOSS_KINDS, Curve, Panel, choose_loss_kind, draw_setting_panels
 from decentralized.visualization.plots.several_runs import load_final
 from decentralized.visualization.plots.share_curves import Level, ShareCurve, SharePanel, draw_share_panels
 from decentralized.visualization.reading.run_names import name_data_and_network, phrase_flags
@@ -25,57 +29,64 @@ from decentralized.visualization.reading.stage_groups import StageGroup
 
 UNPRUNED = {ALL: None, STAGE1: None, EQUAL_STEPS: "noprune"}  # with the methods of their curves
 MOST_PANELS = 24
+SCREEN_WIDTH = 2 * ONE_COLUMN
 
 
 @styled
 def draw_experiment(
-    record_path: Path, kind: str | None = None, width: float = ONE_COLUMN, names: Names = None, has_both: bool = False
+    record_paths: Sequence[Path],
+    kind: str | None = None,
+    width: float | None = None,
+    names: Names = None,
+    has_both: bool = False,
 ) -> Figure:
     """Draw a panel for each row of the table. ``kind``: of the loss; by default the test loss, if it was recorded.
-    ``has_both``: with the training loss beside it, as in loss.png."""
-    settings = read_settings(record_path.parent, RunFolder.read_experiment(record_path))
-    looks = {label: look | {"marker": ""} for label, look in style_entries(settings).items()}
+    ``width``: by default that of a paper. ``has_both``: with the training loss beside it, as in loss.png."""
+    settings = join_experiments(record_paths)
+    looks = style_entries(settings)
     labels = rename_curves(list(looks), names)
     rows = [(setting, selection) for setting in settings for selection in setting.list_selections()]
+    has_several_shares = len({setting.share for setting in settings}) > 1
     panels = []
     for setting, selection in rows[:MOST_PANELS]:
         entries = setting.select_entries(selection)
         groups = {name: StageGroup(entry.stages) for name, entry in entries.items()}
-        methods = {name: entry.method for name, entry in entries.items()} | UNPRUNED
-        curves = [Curve(labels[name], groups[name].read_curves(), looks[name], methods[name]) for name in groups]
+        curves = [
+            Curve(labels[name], groups[name].read_curves(), looks[name], get_method(entry))
+            for name, entry in entries.items()
+        ]
         loss = read_shown(next(iter(entries.values())).stages[0]).loss
         best_kind = choose_loss_kind([lines for curve in curves for lines in curve.seeds])
         test_losses = [load_final(group.stages, loss).mean for group in groups.values()] if best_kind != "test" else []
-        title = name_panel(setting.name, setting, selection) if len(rows) > 1 else ""
-        panels.append(Panel(title, curves, loss, kind or best_kind, test_losses))
+        share = describe_kept(setting.share) if has_several_shares else ""
+        title = name_panel([phrase_flags(setting.flags), share], settings, selection) if len(rows) > 1 else ""
+        panels.append(Panel(title, curves, loss, kind or best_kind, test_losses if kind in (None, *LOSS_KINDS) else []))
         if has_both:
             panels.append(Panel(title, curves, loss, "training", []))
-    notes = list_notes(settings, len(rows))
-    if len(rows) == 1:
-        notes = ["; ".join([settings[0].name, *notes])]
+    notes = list_notes(record_paths, settings, len(rows))
+    if not has_several_shares and settings[0].share != 1:
+        notes.insert(0, describe_kept(settings[0].share))
     if any(panel.kind in ("validation", "workers") for panel in panels):
         notes.append("validation samples were used for pruning")
     if any(panel.test_losses for panel in panels):
         notes.append("crosses: the final test loss")
-    figure = draw_setting_panels(panels, width, notes, together=2 if has_both else 1)
-    subject = name_data_and_network([entry.stages[0] for setting in settings for entry in setting.entries.values()])
-    figure.suptitle(plain(subject, int(11 * width)), fontsize=choose_font_size(1, width) + 2)
-    figure.set_figheight(figure.get_figheight() + 0.25)
-    return figure
+    return draw_setting_panels(panels, width or choose_width(len(panels)), notes, together=2 if has_both else 1)
 
 
-def draw_accuracy(record_path: Path, width: float = ONE_COLUMN, names: Names = None) -> Figure:
+def draw_accuracy(record_paths: Sequence[Path], width: float | None = None, names: Names = None) -> Figure:
     """Draw the test result against the kept share, with a panel for each setting and each compared selection."""
-    experiment = RunFolder.read_experiment(record_path)
-    settings = read_settings(record_path.parent, experiment)
+    settings = join_experiments(record_paths)
     groups: dict[tuple[str, str], list[tuple[Setting, str]]] = {}
     for setting in settings:
         for selection in setting.list_selections():
-            title = name_panel(phrase_flags(setting.flags), setting, selection)
+            title = name_panel([phrase_flags(setting.flags)], settings, selection)
             groups.setdefault((title, str(setting.flags)), []).append((setting, selection))
     panels = [make_share_panel(title, rows, style_entries(settings)) for (title, _), rows in groups.items()]
-    notes = [*list_notes(settings, len(panels)), *dict.fromkeys(run["training"] for run in experiment["runs"])]
-    return draw_share_panels(panels[:MOST_PANELS], width, max(setting.seeds for setting in settings), notes, names)
+    notes = list_notes(record_paths, settings, len(panels))
+    seeds = max(setting.seeds for setting in settings)
+    figure = draw_share_panels(panels[:MOST_PANELS], width or choose_width(len(panels)), seeds, notes, names)
+    metrics = " or ".join(dict.fromkeys(setting.metric.words for setting in settings))
+    return add_caption(figure, [f"test {metrics} against the share of the samples kept"], is_first=True)
 
 
 def make_share_panel(title: str, rows: Sequence[tuple[Setting, str]], looks: dict[str, Look]) -> SharePanel:
@@ -91,37 +102,58 @@ def make_share_panel(title: str, rows: Sequence[tuple[Setting, str]], looks: dic
     curves = []
     for label, entries in points.items():
         means = [entry.mean for entry in entries.values()]
-        deviations = [entry.deviation or 0.0 for entry in entries.values()] if setting.seeds > 1 else None
-        curves.append(ShareCurve(label, list(entries), means, deviations, looks[label]))
+        has_seeds = any(entry.deviation is not None for entry in entries.values())
+        deviations = [entry.deviation or 0.0 for entry in entries.values()] if has_seeds else None
+        is_control = next(iter(entries.values())).method in CONTROLS
+        curves.append(ShareCurve(label, list(entries), means, deviations, looks[label], is_control))
     return SharePanel(title, Measure.wrap(setting.metric), list(levels.values()), curves)
+
+
+def get_method(entry: Entry) -> str | None:
+    """Return the method of a curve; None for stage 1."""
+    return UNPRUNED.get(entry.label.removesuffix(entry.suffix), entry.method)
 
 
 def style_entries(settings: Sequence[Setting]) -> dict[str, Look]:
     """Return the look of each kind of training, by its label."""
-    methods = {entry.label: entry.method for setting in settings for entry in setting.entries.values()}
+    methods = {entry.label: get_method(entry) for setting in settings for entry in setting.entries.values()}
+    if ALL in methods and STAGE1 in methods:
+        methods[STAGE1] = "noprune"
     first = ALL if ALL in methods else STAGE1
-    del methods[first]
-    methods |= {name: "noprune" for name in UNPRUNED if name in methods}
-    looks = zip(methods, style_methods(list(methods.values())), strict=True)
-    return {first: dict(ALL_SAMPLES), **dict(looks)}
+    methods = {first: None, **methods}
+    return dict(zip(methods, style_methods(list(methods.values())), strict=True))
 
 
-def name_panel(name: str, setting: Setting, selection: str) -> str:
+def compares_selections(settings: Sequence[Setting]) -> bool:
+    """Return whether some setting has several selections, so that each gets a panel."""
+    return any(len(setting.list_selections()) > 1 for setting in settings)
+
+
+def name_panel(phrases: Sequence[str], settings: Sequence[Setting], selection: str) -> str:
     """Return a title, with the selection where several are compared."""
-    return ", ".join(filter(None, [name, f"selection {selection}"])) if len(setting.list_selections()) > 1 else name
+    if selection and compares_selections(settings):
+        phrases = [*phrases, f"selection {selection}"]
+    return ", ".join(filter(None, phrases))
 
 
-def list_notes(settings: Sequence[Setting], panels: int) -> list[str]:
-    """Return the selection of each share unless the titles have it, and whether panels are left out."""
+def list_notes(record_paths: Sequence[Path], settings: Sequence[Setting], panels: int) -> list[str]:
+    """Return what a caption says of data, network, selections and stage 2, and whether panels are left out."""
     shares: dict[str, set[Share]] = {}
     for setting in settings:
-        selection, *others = setting.list_selections()
-        if selection and not others:
+        selection = setting.list_selections()[0]
+        if selection and not compares_selections(settings):
             shares.setdefault(selection, set()).add(setting.share)
     parts = list(shares)
     if len(shares) > 1:
         parts = [f"{name} at {', '.join(map(format_share, sorted(own, key=str)))}" for name, own in shares.items()]
     notes = [f"selection: {'; '.join(parts)}"] if parts else []
+    stages = [entry.stages[0] for setting in settings for entry in setting.entries.values()]
+    if subject := name_data_and_network(stages):
+        notes.insert(0, f"trained: {subject}")
+    for path in record_paths:
+        where = f"in {path.stem}, " if len(record_paths) > 1 else ""
+        trainings = filter(None, (run["training"] for run in RunFolder.read_experiment(path)["runs"]))
+        notes += [f"{where}stage 2 was trained with {training}" for training in trainings]
     if panels > MOST_PANELS:
         notes.append(f"the first {MOST_PANELS} of {panels} settings")
     return notes

@@ -1,7 +1,8 @@
 """Store an experiment, and write its table, its figure and its report.
 
 The first experiment in a folder has experiment.json, table.csv, table.tex, loss.png and loss.pdf, and with several
-shares accuracy.png and accuracy.pdf. Another one in the same folder gets experiment-2.json and so on.
+shares accuracy.png and accuracy.pdf. Each figure has its caption beside it. Another experiment in the same folder
+gets experiment-2.json and so on.
 """
 
 from __future__ import annotations
@@ -17,9 +18,9 @@ from decentralized.storage.folder_reader import RunFolder
 from decentralized.storage.run_files import read_json, write_json
 from decentralized.utils.process.shell_words import quote_word
 from decentralized.visualization import experiment_table
-from decentralized.visualization.drawing.paper_figure import ONE_COLUMN
 from decentralized.visualization.drawing.style import save
-from decentralized.visualization.experiment_figures import draw_accuracy, draw_experiment
+from decentralized.visualization.experiment_figures import SCREEN_WIDTH, draw_accuracy, draw_experiment
+from decentralized.visualization.experiment_latex import write_latex
 from decentralized.visualization.experiment_results import read_settings
 from decentralized.visualization.report import write_report
 from decentralized.visualization.report.html_page import Commands, Picture, Report, Section, Table, Text
@@ -37,7 +38,7 @@ def publish_experiment(folder: Path, record: dict[str, Any], has_plots: bool) ->
     notes = experiment_table.list_table_notes(settings, experiment)
     csv_path, latex_path = locate_beside(path, "table.csv"), locate_beside(path, "table.tex")
     experiment_table.write_csv(csv_path, settings)
-    experiment_table.write_latex(latex_path, settings, notes)
+    write_latex(latex_path, settings, notes)
     lines = [experiment_table.format_table(settings, experiment)]
     lines.append(f"table: {csv_path} and {latex_path.name}")
     if has_plots:
@@ -46,8 +47,8 @@ def publish_experiment(folder: Path, record: dict[str, Any], has_plots: bool) ->
             figures["accuracy.png"] = draw_accuracy
         for name, draw in figures.items():
             for_screen = {"has_both": True} if draw is draw_experiment else {}
-            picture = save(draw(path, width=2 * ONE_COLUMN, **for_screen), locate_beside(path, name))
-            for_paper = save(draw(path), picture.with_suffix(".pdf"))
+            picture = save(draw([path], width=SCREEN_WIDTH, **for_screen), locate_beside(path, name))
+            for_paper = save(draw([path]), picture.with_suffix(".pdf"))
             lines.append(f"figure: {picture} and {for_paper.name}")
         lines.append(f"report: {write_report(folder)}")
     return "\n".join(lines)

@@ -32,7 +32,8 @@ STAGE1 = "stage 1"  # if its network is not that of the other trainings
 
 @dataclass
 class Entry:
-    """Hold one kind of training of a setting, for each seed. ``p_value``: of its test, corrected over the table."""
+    """Hold one kind of training of a setting, for each seed. ``p_value``: of its test, corrected over the table.
+    ``suffix``: what tells its label from that of another experiment in the same figure."""
 
     method: str
     selection: str | None
@@ -42,11 +43,12 @@ class Entry:
     over_random: Difference | None = None
     over_random_scores: Difference | None = None
     p_value: float | None = None
+    suffix: str = ""
 
     @property
     def label(self) -> str:
         """Return the name of its column in the printed table, and of its curve."""
-        return pruning_sentences.spell_method(self.method, self.is_centred)
+        return pruning_sentences.spell_method(self.method, self.is_centred) + self.suffix
 
     @property
     def is_centred(self) -> bool | None:

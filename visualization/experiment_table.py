@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 from collections import Counter
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Sequence
 from pathlib import Path
 
 import numpy as np
@@ -16,7 +16,7 @@ from decentralized.utils.registry import AUTO, RANDOM_SCORES, get_selection_entr
 from decentralized.utils.significance import estimate_detectable
 from decentralized.utils.wording import count_noun
 from decentralized.visualization.experiment_results import RANDOM, Entry, Setting
-from decentralized.visualization.paper_table import UNKNOWN, write_latex_table
+from decentralized.visualization.paper_table import UNKNOWN
 from decentralized.visualization.reading.run_names import phrase_flags
 from decentralized.visualization.spreadsheet import write_table
 
@@ -292,21 +292,3 @@ def write_csv(path: Path, settings: Sequence[Setting]) -> None:
         rows.append(row)
     head = list(dict.fromkeys(name for row in rows for name in row))
     write_table(path, [head, *([row.get(name, "") for name in head] for row in rows)])
-
-
-def write_latex(path: Path, settings: Sequence[Setting], notes: Sequence[str]) -> None:
-    """Write the table for a paper. The best pruning of each row is bold, and the notes are comments."""
-    head, *rows = tabulate_settings(settings)
-    best = [find_best(row, row.select_entries(selection)) for row in settings for selection in row.list_selections()]
-    columns = list_columns(settings)
-    is_bold = [[False] * (len(head) - len(columns)) + [label in labels for label in columns] for labels in best]
-    write_latex_table(path, head, rows, is_bold, [describe_table(settings), "bold: the best pruned mean", *notes])
-
-
-def find_best(setting: Setting, entries: Mapping[str, Entry]) -> list[str]:
-    """Return the prunings with the best mean, as far as the table shows it."""
-    means = {name: entry.mean for name, entry in entries.items() if entry.is_pruned and np.isfinite(entry.mean)}
-    if setting.is_guessing or setting.has_picked_checks or not means:
-        return []
-    best = max(means.values()) if setting.metric.higher_is_better else min(means.values())
-    return [name for name, mean in means.items() if setting.metric.format(mean) == setting.metric.format(best)]

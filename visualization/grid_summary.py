@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import itertools
 import os
-import textwrap
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
@@ -21,6 +20,7 @@ from matplotlib.ticker import MaxNLocator
 
 from decentralized.storage.folder_reader import RunFolder
 from decentralized.utils.wording import spell_list
+from decentralized.visualization.drawing.captions import add_caption
 from decentralized.visualization.drawing.fonts import plain
 from decentralized.visualization.drawing.measures import Measure, number_axis
 from decentralized.visualization.drawing.style import LONGEST_LABEL, category, save, styled
@@ -124,9 +124,8 @@ def draw_grid(settings: Sequence[Setting]) -> Figure:
     flags = [spell_flag(flag) for flag in (over, *rest, *([split] if split else []))]
     listed = spell_list(flags)
     seeds = settings[0].seeds
-    title = f"Test {measure.words} by {listed} ({f'{seeds} seeds, ± standard deviation' if seeds > 1 else '1 seed'})"
-    figure.suptitle(textwrap.fill(title, round(12 * figure.get_figwidth())), x=0.01, ha="left", fontsize=11)
-    return figure
+    spread = f"mean ± standard deviation of {seeds} seeds" if seeds > 1 else "one seed"
+    return add_caption(figure, [f"test {measure.words} by {listed}", spread])
 
 
 def _draw_numbers(axes: Axes, every: list[_Series], values: list[str], number_V: np.ndarray, is_log: bool) -> None:

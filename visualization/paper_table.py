@@ -33,14 +33,16 @@ LATEX_START = r"""% \input{%NAME%} in a paper that loads booktabs, or compile th
   \documentclass{article}
   \usepackage{booktabs}
   \pagestyle{empty}
+  \setlength{\textwidth}{5.5in}
+  \setlength{\parindent}{0pt}
   \begin{document}
 \fi
 """
 LATEX = {
     "\\": r"\textbackslash{}", "{": r"\{", "}": r"\}", "$": r"\$", "&": r"\&", "#": r"\#", "%": r"\%", "_": r"\_",
     "^": r"\textasciicircum{}", "~": r"\textasciitilde{}", "<": r"\textless{}", ">": r"\textgreater{}",
-    "|": r"\textbar{}", '"': r"\textquotedbl{}", "`": r"\textasciigrave{}", "'": r"\textquotesingle{}",
-    "-": "-{}", "[": "{[}", "*": "{*}", "±": r"$\pm$", "–": "--", "−": "$-$", "…": r"\ldots{}",
+    "|": r"\textbar{}", '"': r'\texttt{"}', "`": r"\textasciigrave{}", "'": r"\textquotesingle{}",
+    "[": "{[}", "*": "{*}", "±": r"$\pm$", "–": "--", "−": "$-$", "…": r"\ldots{}",
 }  # fmt: skip
 
 
@@ -137,26 +139,24 @@ def _spell_result(row: Row, alike: Sequence[Row]) -> str:
     return add_progress(f"{factor * row.mean:.{decimals}f}{spread}", row.progress)
 
 
-def write_latex_table(
-    path: Path, head: list[str], rows: list[list[str]], is_bold: list[list[bool]], comments: Sequence[str]
-) -> None:
-    """Write any table as LaTeX, with single cells in bold."""
-    table = _format_latex("l" * len(head), head, rows, is_bold).replace("%NAME%", path.name, 1)
-    text = "".join(f"% {_clean_text(comment)}\n" for comment in comments) + table
+def write_latex_file(path: Path, body: str, comments: Sequence[str]) -> None:
+    """Write the LaTeX of any table, after these comments."""
+    text = "".join(f"% {_clean_text(comment)}\n" for comment in comments)
+    text += _frame_latex(body).replace("%NAME%", path.name, 1)
     write_atomically(path, lambda file: file.write(text.encode(errors="replace")))
 
 
 def _write_latex(table: _Table) -> str:
     columns = "".join("r" if is_number else "l" for is_number in table.find_numbers())
-    return _format_latex(columns, table.head, table.rows, [[is_best] * len(table.head) for is_best in table.is_best])
-
-
-def _format_latex(columns: str, head: list[str], rows: list[list[str]], is_bold: list[list[bool]]) -> str:
-    lines = [" & ".join(map(escape_latex, head)) + r" \\", r"\midrule"]
-    for row, is_bold_in_row in zip(rows, is_bold, strict=True):
-        cells = zip(map(escape_latex, row), is_bold_in_row, strict=True)
-        lines.append(" & ".join(rf"\textbf{{{cell}}}" if is_best else cell for cell, is_best in cells) + r" \\")
+    lines = [" & ".join(map(escape_latex, table.head)) + r" \\", r"\midrule"]
+    for row, is_best in zip(table.rows, table.is_best, strict=True):
+        cells = map(escape_latex, row)
+        lines.append(" & ".join(rf"\textbf{{{cell}}}" if is_best else cell for cell in cells) + r" \\")
     body = "\n".join([rf"\begin{{tabular}}{{{columns}}}", r"\toprule", *lines, r"\bottomrule", r"\end{tabular}"])
+    return _frame_latex(body)
+
+
+def _frame_latex(body: str) -> str:
     return f"{LATEX_START}{body}\n\\finishtable\n"
 
 
@@ -176,7 +176,8 @@ def _clean_text(text: str) -> str:
 
 def escape_latex(text: str) -> str:
     """Return a text that LaTeX prints as it is."""
-    return "".join(LATEX.get(letter, letter) for letter in _clean_text(text))
+    text = re.sub("-(?=[-–])", "-\0", _clean_text(text))  # two hyphens would become a dash
+    return "".join(LATEX.get(letter, letter) for letter in text).replace("\0", "{}")
 
 
 def escape_markdown(text: str) -> str:

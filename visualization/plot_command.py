@@ -6,6 +6,7 @@
 from __future__ import annotations
 
 import argparse
+import re
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from pathlib import Path
 
@@ -20,9 +21,9 @@ from decentralized.utils.process.command import command
 from decentralized.visualization.drawing.paper_figure import COLUMN, ONE_COLUMN, fit_figure
 from decentralized.visualization.drawing.redrawing import is_up_to_date
 from decentralized.visualization.drawing.style import FORMATS, save
-from decentralized.visualization.experiment_figures import draw_accuracy, draw_experiment
+from decentralized.visualization.experiment_figures import SCREEN_WIDTH, draw_accuracy, draw_experiment
 from decentralized.visualization.experiment_page import locate_beside
-from decentralized.visualization.plot_utils import LOSS_KINDS, draw_losses, draw_stage_losses
+from decentralized.visualization.plot_utils import draw_losses, draw_stage_losses
 from decentralized.visualization.plots import several_runs
 from decentralized.visualization.plots.audit_plots import draw_sweep
 from decentralized.visualization.plots.figures import FIGURES, list_figures, plot_folder, plot_run, update_figures
@@ -48,7 +49,7 @@ examples:
                                                               runs that differ in the seed: mean and deviation
   python -m visualization.plot_utils results/A/seed-*/stage1 results/A/seed-*/stage2_if_0.85
                                                               a mean and deviation over seeds for each stage
-for a paper, as PDF or SVG with editable text:
+for a paper, as PDF or SVG with editable text (a caption goes into FILE.caption.txt):
   python -m visualization.plot_utils results/NAME --loss --out loss.pdf
                                                               the loss of stage 1 and stage 2, means over seeds
                                                               with bands, in the size of a column
@@ -71,7 +72,13 @@ def main(argv: Sequence[str] | None = None) -> None:
         epilog=EXAMPLES,
         formatter_class=argparse.RawDescriptionHelpFormatter,
     )
-    parser.add_argument("runs", nargs="+", metavar="RUN", help="folder of a run (results/NAME) or of one of its stages")
+    parser.add_argument(
+        "runs",
+        nargs="+",
+        metavar="RUN",
+        help="folder of a run (results/NAME) or of one of its stages. The folder of several experiments draws the "
+        "curves of all, and a record such as FOLDER/experiment-2.json draws only its own",
+    )
     parser.add_argument(
         "--seeds",
         action="store_true",
@@ -93,10 +100,10 @@ def main(argv: Sequence[str] | None = None) -> None:
     parser.add_argument(
         "--curves",
         nargs="+",
-        choices=LOSS_KINDS,
         metavar="KIND",
         help="like --loss, with one panel for each kind of loss that you name: test or validation (of the "
-        "averaged model), workers (mean validation loss of the workers' own models), or training",
+        "averaged model), workers (mean validation loss of the workers' own models), or training. Any "
+        "other name draws that number of metrics.jsonl, such as one that an Observer has added",
     )
     paper = parser.add_argument_group("figures for a paper")
     paper.add_argument(
@@ -145,8 +152,10 @@ def main(argv: Sequence[str] | None = None) -> None:
     experiments = RunFolder(args.runs[0]).list_experiments_by_turn()
     if not experiments and args.plot == ["accuracy"]:
         experiments = RunFolder(Path(args.runs[0], "experiment")).list_experiments_by_turn()
+    if Path(args.runs[0]) in RunFolder(Path(args.runs[0]).parent).list_experiments():
+        experiments = [Path(args.runs[0])]
     if len(args.runs) == 1 and experiments:
-        print(_redraw_experiment(args, experiments[-1]))
+        print(_redraw_experiment(args, experiments))
         return
     if args.plot == ["sweep"] and len(args.runs) == 1 and RunFolder(args.runs[0]).sweep_path.is_file() and args.out:
         figure = draw_sweep(RunFolder(args.runs[0]).read_sweep(), args.width or 2 * ONE_COLUMN, args.names)
@@ -231,22 +240,29 @@ def _update_run(folder: Path) -> Iterator[Path]:
         yield picture
 
 
-def _redraw_experiment(args: argparse.Namespace, record_path: Path) -> Path:
-    """Draw the figure of an experiment, and return the file."""
+def _redraw_experiment(args: argparse.Namespace, record_paths: Sequence[Path]) -> Path:
+    """Draw one figure with the curves of these experiments, and return the file."""
     if args.seeds or args.panels or args.title or len(args.curves or ()) > 1:
         raise UsageError("an experiment takes only --plot, --names, --out, --width, --height and one kind of --curves")
     if args.plot not in (None, ["loss"], ["accuracy"]):
         raise unknown_name("plot", " ".join(args.plot), ["accuracy", "loss"])
     if args.plot == ["accuracy"]:
-        figure = draw_accuracy(record_path, args.width or ONE_COLUMN, args.names)
+        figure = draw_accuracy(record_paths, args.width, args.names)
     elif not (args.curves or args.out or args.width):
-        figure = draw_experiment(record_path, width=2 * ONE_COLUMN, names=args.names, has_both=True)
+        figure = draw_experiment(record_paths, width=SCREEN_WIDTH, names=args.names, has_both=True)
     else:
-        figure = draw_experiment(record_path, args.curves and args.curves[0], args.width or ONE_COLUMN, args.names)
+        figure = draw_experiment(record_paths, args.curves and args.curves[0], args.width, args.names)
     if args.height:
         figure.set_figheight(args.height)
-    name = "_".join([*(args.plot or ["loss"]), *(args.curves or ())])
-    return save(figure, args.out or locate_beside(record_path, f"{name}.png"))
+    name = _name_file([*(args.plot or ["loss"]), *(args.curves or ())])
+    if len(record_paths) > 1:  # the figures of each experiment stay as they are
+        return save(figure, args.out or record_paths[0].with_name(f"{name}_all.png"))
+    return save(figure, args.out or locate_beside(record_paths[0], f"{name}.png"))
+
+
+def _name_file(words: Sequence[str]) -> str:
+    """Return the stem of a file. The name of a logged number may have any letter, as in train/norm."""
+    return re.sub(r"[^\w-]", "_", "_".join(words))
 
 
 def _draw_losses(args: argparse.Namespace, write: Callable[[Figure, Path], Path]) -> Path:
@@ -264,7 +280,7 @@ def _draw_losses(args: argparse.Namespace, write: Callable[[Figure, Path], Path]
         path = (stage.parent if RunFolder(stage).is_team_stage else find_run(folder)) / "loss.png"
     else:
         path = several_runs.compare_path([first_stage(run) for run in args.runs], loss=True)
-    return write(figure, path.with_stem("_".join([path.stem, *kinds])) if args.curves else path)
+    return write(figure, path.with_stem(_name_file([path.stem, *kinds])) if args.curves else path)
 
 
 def _draw_chosen(args: argparse.Namespace, given: Sequence[str], write: Callable[[Figure, Path], Path]) -> list[Path]:

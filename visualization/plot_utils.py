@@ -27,12 +27,13 @@ from matplotlib.figure import Figure
 from decentralized.storage.folder_reader import RunFolder
 from decentralized.storage.pruning_sentences import is_unchanged, name_change
 from decentralized.storage.stage_folders import is_stage
-from decentralized.utils.errors import UsageError
-from decentralized.utils.registry import RANDOM_SCORES
+from decentralized.utils.errors import UsageError, unknown_name
 from decentralized.visualization.drawing import style
-from decentralized.visualization.drawing.curve_ends import magnify_ends
+from decentralized.visualization.drawing.bands import choose_bands, describe_bands
+from decentralized.visualization.drawing.captions import add_caption
+from decentralized.visualization.drawing.late_epochs import fit_to_late_losses, fit_to_short_stage
 from decentralized.visualization.drawing.measures import Measure
-from decentralized.visualization.drawing.method_looks import Look
+from decentralized.visualization.drawing.method_looks import CONTROLS, Look, space_marks, style_methods
 from decentralized.visualization.drawing.panel_grid import add_panels, finish_panels, share_scales
 from decentralized.visualization.drawing.stage_axis import explain_stage2
 from decentralized.visualization.drawing.style import Lines, styled
@@ -44,12 +45,13 @@ from decentralized.visualization.reading.stage_groups import StageGroup, add_pro
 if TYPE_CHECKING:
     from decentralized.visualization.reading.run_records import Records
 
-LOSS_KINDS = ("test", "validation", "workers", "training")  # the values of --curves
+LOSS_KINDS = ("test", "validation", "workers", "training")  # --curves also takes any other number in the logs
+HELD_OUT = ("test", "validation", "workers")  # these losses share a scale
 SIZE = (4.25, 3.0)  # inches of a panel with its legend, on a screen
 ROW = 2.0  # inches of each further row
 LONGEST_LINE = 24  # letters along the height of the panel
 LETTERS_A_PANEL = 68  # of a legend along its width
-CONTROLS, CONTROL_WIDTH = ("random", RANDOM_SCORES, "noprune"), 0.55  # their lines are thinner than the methods'
+CONTROL_WIDTH = 0.55  # of the lines of the methods
 CLEAR_RISE = 1.3  # of the last training loss over the lowest one
 TEST_LOSS = "consensus_test_loss"
 
@@ -73,9 +75,9 @@ def draw_both_losses(groups: dict[str, StageGroup], notes: Sequence[str] = ()) -
     change = name_change([compared_stages.read_pruning(group).get("algorithm") for group in groups.values()])
     title = f"Loss before and after {change}" if len(groups) > 1 else "Loss over the epochs"
     subject = name_data_and_network([group.stages[0] for group in groups.values()])
-    figure.suptitle(f"{title}: {style.plain(subject, 70)}" if subject else title)
+    add_caption(figure, [f"{title}: {subject}" if subject else title], is_first=True)
     rows = len(figure.axes) // 2
-    figure.set_size_inches(10, 1.4 + 2.8 * rows + 0.07 * len(groups) / rows)
+    figure.set_size_inches(10, 0.9 + 2.8 * rows + 0.07 * len(groups) / rows)
     return figure
 
 
@@ -103,12 +105,16 @@ def draw_losses(
             name += f", final test loss {final:.3g}"
         labels.append(add_progress(style.wrap_name(name, several_runs.LONGEST_ENTRY), "; ".join(filter(None, remarks))))
     entries = dict(zip(labels, groups.values(), strict=True))  # of the legend
-    looks = dict(zip(entries, several_runs.style_groups(list(entries.values()), is_one_run), strict=True))
+    if is_one_run:
+        styles = style_methods([compared_stages.read_pruning(group).get("algorithm") for group in entries.values()])
+    else:
+        styles = several_runs.style_groups(list(entries.values()))
+    looks = dict(zip(entries, styles, strict=True))
     curves = [
         Curve(label, evaluations[name], looks[label], compared_stages.read_pruning(group).get("algorithm"), share)
         for (name, group), label, share in zip(groups.items(), labels, shares, strict=True)
     ]
-    if set(kinds) - {"training", "test"} and any(map(several_runs.was_pruned, stages)):
+    if set(kinds) & {"validation", "workers"} and any(map(several_runs.was_pruned, stages)):
         notes = ["validation samples were used for pruning", *notes]
     if all(RunFolder(stage).parent.agreed_path.is_file() for stage in stages):
         notes = ["final test loss: of the team's model on the owner's test samples; shares: of the team", *notes]
@@ -120,30 +126,33 @@ def draw_losses(
 def draw_loss_curves(
     curves: Sequence[Curve], loss: Measure, kinds: Sequence[str], notes: Sequence[str] = (), whose: str = ""
 ) -> Figure:
-    """Draw a column for each of these LOSS_KINDS, and a row for each share. ``notes`` are lines above the legend.
+    """Draw a column for each of these kinds, and a row for each share. ``notes`` go into the caption.
     ``whose`` names the model, if it is not that of a simulation."""
     shares = list(dict.fromkeys(curve.share for curve in curves if curve.share)) or [""]
     figure = Figure(figsize=(SIZE[0] * len(kinds), SIZE[1] + ROW * (len(shares) - 1)))
-    for share, row in zip(shares, figure.subplots(len(shares), len(kinds), squeeze=False), strict=True):
-        shown = [curve for curve in curves if curve.share in ("", share)]
+    models = {}
+    panel_curves = [[curve for curve in curves if curve.share in ("", share)] for share in shares]
+    rows = figure.subplots(len(shares), len(kinds), squeeze=False)
+    for share, shown, row in zip(shares, panel_curves, rows, strict=True):
         for axes, kind in zip(row, kinds, strict=True):
             simulated_model = _draw_panel(axes, shown, loss, kind)
-            model = whose or simulated_model
-            axes.set_title(": ".join(filter(None, [share, model if len(kinds) > 1 else ""])).capitalize())
-    _scale_panels(figure, [loss] * len(figure.axes), list(kinds) * len(shares))
-    heading = _describe_seeds(curves) if len(kinds) > 1 else f"{model}: {_describe_seeds(curves)}"
+            models[kind] = simulated_model and (whose or simulated_model)
+            axes.set_title(": ".join(filter(None, [share, models[kind] if len(kinds) > 1 else ""])).capitalize())
+    panel_kinds = list(kinds) * len(shares)
+    share_scales(figure.axes, ["held out" if kind in HELD_OUT else kind for kind in panel_kinds])
+    cuts = _scale_panels(figure.axes, panel_kinds)
     rise = _explain_rise(curves) if "training" in kinds else []
-    title = "\n".join([heading, *notes, *explain_stage2(figure.axes), *rise])
+    add_caption(figure, [*_describe_curves(models, panel_curves), *notes, *cuts, *explain_stage2(figure.axes), *rise])
     lines = {line.get_label(): line for axes in figure.axes for line in axes.get_legend_handles_labels()[0]}
     handles, labels = list(lines.values()), list(map(str, lines))
     longest = max((len(line) for label in labels for line in label.splitlines()), default=0)
     columns = max(1, LETTERS_A_PANEL * len(kinds) // (longest + 8))
-    figure.legend(handles, labels, loc="outside lower center", ncols=columns, title=title, title_fontsize=9)
+    figure.legend(handles, labels, loc="outside lower center", ncols=columns)
     return figure
 
 
 def _draw_panel(axes: Axes, curves: Sequence[Curve], loss: Measure, kind: str, linewidth: float = 1.8) -> str:
-    """Draw one kind of loss, and return whose loss it is."""
+    """Draw one kind of loss, and return whose loss it is. For another number of the logs, return nothing."""
     runs = [lines for curve in curves for lines in curve.seeds]
     if kind == "test":
         if choose_loss_kind(runs) != "test":
@@ -154,35 +163,61 @@ def _draw_panel(axes: Axes, curves: Sequence[Curve], loss: Measure, kind: str, l
         key, model = TEST_LOSS, "averaged model"
     elif kind == "validation":
         key, model = style.choose_curve(runs, loss.name)
-    else:
+    elif kind in LOSS_KINDS:
         key = "train_loss" if kind == "training" else "val_loss"
         model = "workers' own models"
-    for curve in curves:
-        _draw_curve(axes, curve, key, linewidth)
+    else:
+        key, model = _check_logged(kind, runs), ""
+    for place, (curve, has_band) in enumerate(zip(curves, _choose_bands(curves), strict=True)):
+        _draw_curve(axes, curve, key, linewidth, has_band, space_marks(place, len(curves)))
     style.mark_pruning(axes, runs, name_change([curve.algorithm for curve in curves]))
-    samples = "validation" if kind == "workers" else kind
-    axes.set(xlabel="epoch", ylabel=textwrap.fill(f"{samples} loss{loss.units}", LONGEST_LINE))
+    axes.set(xlabel="epoch", ylabel=textwrap.fill(style.plain(_name_kind(kind, loss.units), 80), LONGEST_LINE))
     style.round_ticks(axes)
     style.note_if_empty(axes)
     return model
 
 
-def _scale_panels(figure: Figure, losses: Sequence[Measure], kinds: Sequence[str]) -> None:
-    """Give the panels of one loss the same scale, and magnify the ends of the test losses."""
-    for axes in share_scales(figure.axes, [loss.units for loss in losses]).values():
-        style.loss_scale(axes)
-    for axes, kind in zip(figure.axes, kinds, strict=True):
+def _check_logged(name: str, runs: Sequence[Lines]) -> str:
+    """Return the name of a number that some of these runs have logged. Raise UsageError for any other name."""
+    logged = {key: None for lines in runs for line in lines for key, value in line.items() if isinstance(value, float)}
+    if name not in logged:
+        raise unknown_name("curve", name, [*LOSS_KINDS, *logged])
+    return name
+
+
+def _name_kind(kind: str, units: str = "") -> str:
+    """Return what a value of --curves draws."""
+    if kind not in LOSS_KINDS:
+        return kind.replace("_", " ")
+    return f"{'validation' if kind == 'workers' else kind} loss{units}"
+
+
+def _choose_bands(curves: Sequence[Curve]) -> list[bool]:
+    return choose_bands([curve.algorithm in (None, *CONTROLS) for curve in curves])
+
+
+def _scale_panels(panels: Sequence[Axes], kinds: Sequence[str]) -> list[str]:
+    """Fit the axes to the curves, and those of test losses to their ends. Return a note if this cuts curves off."""
+    notes = []
+    for axes, kind in zip(panels, kinds, strict=True):
+        sharing = axes.get_shared_y_axes().get_siblings(axes)
+        has_test_loss = any(kinds[panels.index(other)] == "test" for other in sharing)
+        if has_test_loss and fit_to_late_losses(axes):
+            notes = ["the test loss is shown without its high values of the first epochs"]
+        else:
+            style.loss_scale(axes)
         if kind == "test":
-            magnify_ends(axes)
+            fit_to_short_stage(axes)
+    return notes
 
 
-def _draw_curve(axes: Axes, curve: Curve, key: str, linewidth: float) -> None:
-    """Draw the mean and the standard deviation over the seeds, as far as all of them have come."""
+def _draw_curve(axes: Axes, curve: Curve, key: str, linewidth: float, has_band: bool, marks: Look) -> None:
+    """Draw the mean over the seeds as far as all of them have come, and perhaps their standard deviation."""
     import seaborn  # takes a second, which other figures need not wait for
 
     epochs_T, losses_ST = style.align_series([style.series(lines, "epoch", key) for lines in curve.seeds])
     width = linewidth * (CONTROL_WIDTH if curve.algorithm in CONTROLS else 1)
-    look = {"label": curve.label, "linewidth": width, "markersize": 4, **curve.look}
+    look = {"label": curve.label, "linewidth": width, **marks, "markersize": 2.5 * linewidth, **curve.look}
     if not len(epochs_T):
         axes.plot([], [], **look)  # for the legend
         return
@@ -190,7 +225,7 @@ def _draw_curve(axes: Axes, curve: Curve, key: str, linewidth: float) -> None:
         look = {"marker": "o"} | look | {"markevery": None}
     seaborn.lineplot(
         x=np.tile(epochs_T, len(losses_ST)), y=losses_ST.ravel(), ax=axes, legend=False,
-        errorbar="sd" if len(losses_ST) > 1 else None, err_kws={"alpha": 0.12, "linewidth": 0},
+        errorbar="sd" if has_band and len(losses_ST) > 1 else None, err_kws={"alpha": 0.1, "linewidth": 0},
         markeredgecolor=look["color"], **look,
     )  # fmt: skip
 
@@ -198,22 +233,20 @@ def _draw_curve(axes: Axes, curve: Curve, key: str, linewidth: float) -> None:
 @styled
 def draw_setting_panels(panels: Sequence[Panel], width: float, notes: Sequence[str], together: int = 1) -> Figure:
     """Draw a panel for each setting, with one legend, in a figure of this ``width`` in inches.
-    ``together``: so many panels belong to one setting."""
+    ``together``: so many panels belong to one setting. Each has its own scale, since settings differ more than
+    methods do."""
     figure = add_panels([panel.title for panel in panels], width, together)
-    models = []
+    models = {}
     for axes, panel in zip(figure.axes, panels, strict=True):
         for curve, test_loss in zip(panel.curves, panel.test_losses, strict=False):
             axes.scatter(curve.seeds[0][-1]["epoch"], test_loss, marker="x", s=16, color=curve.look["color"], zorder=4)
-        models.append(_draw_panel(axes, panel.curves, panel.loss, panel.kind, linewidth=1.5))
+        models[panel.kind] = _draw_panel(axes, panel.curves, panel.loss, panel.kind, linewidth=1.3)
         style.round_ticks(axes, most=4)
-    _scale_panels(figure, [panel.loss for panel in panels], [panel.kind for panel in panels])
-    heading = _describe_seeds([curve for panel in panels for curve in panel.curves])
-    if len(set(models)) == 1:
-        heading = f"{models[0]}: {heading}"
-    elif together > 1:
-        owners = {panel.kind: model for panel, model in zip(panels, models, strict=True)}
-        heading = "; ".join([*(f"{kind}: {model}" for kind, model in owners.items()), heading])
-    return finish_panels(figure, [heading, *notes, *explain_stage2(figure.axes)])
+    cuts = _scale_panels(figure.axes, [panel.kind for panel in panels])
+    if len(panels) > together:
+        cuts.append("each panel has its own scale")
+    heading = _describe_curves(models, [panel.curves for panel in panels])
+    return add_caption(finish_panels(figure), [*heading, *notes, *cuts, *explain_stage2(figure.axes)])
 
 
 def draw_stage_losses(
@@ -270,9 +303,12 @@ def _explain_rise(curves: Sequence[Curve]) -> list[str]:
     return []
 
 
-def _describe_seeds(curves: Sequence[Curve]) -> str:
-    most_seeds = max(len(curve.seeds) for curve in curves)
-    return f"mean ± standard deviation of {most_seeds} seeds" if most_seeds > 1 else "one seed"
+def _describe_curves(models: dict[str, str], panels: Sequence[Sequence[Curve]]) -> list[str]:
+    """Return what the curves of these panels show. ``models``: whose each kind of loss is."""
+    kinds = [f"{_name_kind(kind)} of the {model.removeprefix('the ')}" for kind, model in models.items() if model]
+    most_seeds = max(len(curve.seeds) for curves in panels for curve in curves)
+    has_band = [is_banded for curves in panels for is_banded in _choose_bands(curves)]
+    return [", and ".join(kinds), *describe_bands(most_seeds, has_band)]
 
 
 def _find_both_stages(run: Records) -> tuple[StageGroup, list[StageGroup]]:

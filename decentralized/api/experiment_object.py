@@ -76,7 +76,7 @@ class Experiment:
     def plot(
         self, name: str | None = None, *, names: Mapping[str, str] | Sequence[str] | None = None, width: float = 6.8
     ) -> Figure:
-        """Return a Matplotlib figure with a panel for each setting.
+        """Return a Matplotlib figure with a panel for each setting. Its ``get_label()`` returns the caption.
 
         - ``name``: "accuracy" draws the test result against the kept share, and is the default with several shares.
           "loss" draws the test loss over the epochs.
@@ -91,8 +91,8 @@ class Experiment:
             raise unknown_name("plot", name, ["accuracy", "loss"])
         with name_keywords():
             if name == "accuracy":
-                return show_in_notebooks(draw_accuracy(self._path, width, names))
-            return show_in_notebooks(draw_experiment(self._path, None, width, names))
+                return show_in_notebooks(draw_accuracy([self._path], width, names))
+            return show_in_notebooks(draw_experiment([self._path], None, width, names))
 
     def __getattr__(self, name: str) -> Any:
         """Answer as a Run, which version 0.4 opened for the seeds of an experiment with one setting."""

@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import dataclasses
 import json
+from pathlib import Path
 from unittest import mock
 
 import pytest
@@ -13,6 +14,7 @@ import torch
 from decentralized.utils import registry
 from decentralized.utils.args import Config
 from decentralized.utils.errors import UsageError
+from decentralized.visualization.plot_utils import draw_stage_losses
 from tests import ROOT
 from tests.pages import read_blocks
 
@@ -64,7 +66,8 @@ def test_the_first_page_trains_scores_and_prunes(run_page):
     assert "95 %" in page["pruned"].verdict
     assert list(page["botanist"].classes) == ["setosa", "versicolor", "virginica"]
     assert [worker.name for worker in page["owned"].workers] == ["bonn", "graz"]
-    assert page["callback"].best > 0.5
+    [line] = draw_stage_losses(Path("results/observed"), kinds=["momentum_norm"]).axes[0].lines
+    assert line.get_ydata()[0] == 0 < line.get_ydata()[-1]
 
 
 def test_what_a_program_registers_is_a_choice_at_once(registries):

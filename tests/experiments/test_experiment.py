@@ -63,12 +63,12 @@ def test_an_interrupted_experiment_does_everything_once_and_ends_with_table_and_
     cell = f"{100 * numbers[0]:.1f} % ± {100 * numbers[1]:.1f}"
     assert cell in output.out and (f"{cell} (-)" in output.out) == (row["IF (top) Holm p"] < 0.05)
     page = (folder / "report.html").read_text(encoding="utf-8")
-    assert page.index(cell) < page.index("<img") and r"\textbf" in (folder / "table.tex").read_text(encoding="utf-8")
+    assert page.index(cell) < page.index("<img") and r"\mathbf" in (folder / "table.tex").read_text(encoding="utf-8")
 
-    figure = draw_experiment(folder / "experiment.json")
+    figure = draw_experiment([folder / "experiment.json"])
     assert [(axes.get_title("left"), len(axes.lines)) for axes in figure.axes] == [("ring", 4), ("all-to-all", 4)]
     assert len(figure.legends) == 1 and figure.axes[0].get_ylabel().startswith("test loss")
-    assert figure.axes[0].get_ylim()[1] > max(line.get_ydata()[0] for line in figure.axes[0].lines)
+    assert figure.axes[0].get_ylim()[1] > max(line.get_ydata()[-1] for line in figure.axes[0].lines)
     assert pd.read_csv(folder / "scores.csv").groupby(["mode", "seed"]).size().tolist() == [300] * 6
 
 
@@ -219,9 +219,9 @@ def test_experiments_of_one_name_keep_all_tables_and_scores(tmp_path, capsys):
     assert "stage 2 was trained with linear instead of mlp" in capsys.readouterr().out
     assert earlier in (folder / "report.html").read_text(encoding="utf-8")
     assert set(pd.read_csv(folder / "scores.csv")["alpha"]) == {2, 3, 4}
-    axes = draw_experiment(folder / "experiment-2.json").axes[0]
+    axes = draw_experiment([folder / "experiment-2.json"]).axes[0]
     assert axes.get_ylabel().startswith("test loss")
-    assert axes.get_title("left") == "alpha 3, 60 % kept"
+    assert axes.get_title("left").replace("\n", " ") == "alpha 3, 60 % kept"
 
 
 @pytest.mark.ci_every(2)

@@ -42,7 +42,7 @@ def test_each_run_is_what_main_makes_of_its_flags(grid, tmp_path):
 def test_a_grid_leaves_a_table_a_picture_and_a_page(grid, capsys):
     assert {path.name for path in grid.iterdir()} == {
         "experiment.json", "table.csv", "table.tex", "grid.png", "index.html", "lr-0.02_mode-ring", "lr-0.02_mode-all",
-        "lr-0.1_mode-ring", "lr-0.1_mode-all",
+        "lr-0.1_mode-ring", "lr-0.1_mode-all", "grid.png.caption.txt",
     }  # fmt: skip
     page = Page(grid / "index.html")
     links = [link["href"] for link in page.all("a") if not link["href"].startswith("#")]

@@ -47,6 +47,7 @@ def test_a_pruning_announces_its_trainings_and_ends_with_its_model_and_time(tmp_
     assert "trainings: stage 2 on 95 %\n" in capsys.readouterr().err
     page = write_report(run).read_text()
     assert "2 commands: training" in page and page.index("after pruning") < page.index("of stage 1")
+    assert "random, 95 % kept: the model is in stage2_random_0.95" in page
     assert page.index("of the samples kept") < page.index("workers trained")
 
 

@@ -51,12 +51,14 @@ def test_a_long_sweep_shows_the_smallest_share_of_each_method(tmp_path):
     (tmp_path / "sweep.json").write_text("{}")
     figure = list_figures(tmp_path)["loss"]()
     assert read_legend(figure) == ["stage 1: all samples", "stage 2: IF (top), 10 % kept"]
-    assert "1 of 7 prunings" in figure.legends[0].get_title().get_text()
+    assert "1 of 7 prunings" in figure.get_label()
 
 
-def test_selections_of_a_method_share_its_colour_and_differ_in_dashes():
-    cover, grown, own = style_methods(["if", "if", "mine"])
-    assert cover["color"] == grown["color"] and cover["linestyle"] != grown["linestyle"]
+def test_each_curve_has_its_own_colour_and_mark_also_with_both_formulas():
+    looks = style_methods([None, "if", "if", "dice", "dice_published", "delete_published", "mine"])
+    assert len({look["color"] for look in looks}) == len({look["marker"] for look in looks}) == 7
+    assert looks[5]["color"] == METHODS["delete"]["color"]
+    own = looks[-1]
     assert own["color"] == style_method("mine")["color"] not in [look["color"] for look in METHODS.values()]
 
 

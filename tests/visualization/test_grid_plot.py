@@ -31,7 +31,7 @@ def draw(axes: dict[str, list[str]], seeds: int = 1, failed: str = "") -> Figure
 def test_rates_stand_on_a_logarithmic_axis():
     figure = draw({"lr": ["0.1", "0.02"], "mode": ["ring", "all"]})
     (axes,) = figure.axes
-    assert figure.get_suptitle() == "Test accuracy by learning rate and graph (1 seed)"
+    assert figure.get_label() == "Test accuracy by learning rate and graph. One seed."
     assert axes.get_xscale() == "log" and [tick.get_text() for tick in axes.get_xticklabels()] == ["0.02", "0.1"]
     assert [line.get_xdata().tolist() for line in axes.lines] == [[0.02, 0.1]] * 2
     assert not axes.containers, "a single seed has no bars"
@@ -47,7 +47,7 @@ def test_names_are_rows_without_lines_between_them(seeds):
     assert len(points) == 2 and all(line.get_linestyle() == "None" for line in points), "one that failed has no place"
     assert len(axes.containers) == 2 * (seeds > 1)
     assert [text.get_text() for text in figure.legends[0].get_texts()] == ["ring", "all"]
-    assert ("± standard deviation" in figure.get_suptitle()) == (seeds > 1)
+    assert ("± standard deviation" in figure.get_label()) == (seeds > 1)
     assert_legible(figure)
 
 

@@ -3,6 +3,8 @@
 import os
 import shutil
 
+import pytest
+
 from decentralized.storage.run_files import read_json, write_json
 from decentralized.visualization import plot_command
 from decentralized.visualization.drawing.measures import Shown
@@ -23,12 +25,16 @@ def test_a_method_and_a_share_look_the_same_whatever_else_a_figure_has():
     assert [look["linestyle"] for look in style_methods(["random", "if"])] == [look["linestyle"] for look in alone[1:]]
 
 
-def test_panels_share_their_scale_and_say_that_it_is_logarithmic():
-    lines = [{"epoch": epoch, TEST_LOSS: 2 - 0.1 * epoch, "train_loss": 2 / 10**epoch} for epoch in range(4)]
-    figure = draw_loss_curves([Curve("IF", [lines], style_curve("if"))], Shown().loss, ["test", "training"])
+@pytest.mark.parametrize("fall, is_cut", [([2, 1, 0.5, 0.3, 0.2, 0.2], True), ([2, 1.7, 1.4, 1.1, 0.8, 0.5], False)])
+def test_the_test_loss_is_fitted_to_curves_that_have_levelled_off(fall, is_cut):
+    curves = []
+    for method, gap in ("if", 0), ("dice", 0.02):
+        lines = [{"epoch": k, TEST_LOSS: loss + gap, "train_loss": 2 / 10**k} for k, loss in enumerate(fall)]
+        curves.append(Curve(method, [lines], style_curve(method)))
+    figure = draw_loss_curves(curves, Shown().loss, ["test", "training"])
     test, training = figure.axes
-    assert test.get_ylim() == training.get_ylim() and test.get_ylim()[0] < 0.002
-    assert all(axes.get_yscale() == "log" and axes.get_ylabel().endswith("log scale") for axes in figure.axes)
+    assert (test.get_ylim()[1] < 0.4) == ("first epochs" in figure.get_label()) == is_cut
+    assert test.get_ylim()[0] < fall[-1] and training.get_ylabel().endswith("log scale")
 
 
 def test_the_loss_comes_first_and_only_figures_that_are_out_of_date_are_drawn_again(pruned_run, copy_run, capsys):

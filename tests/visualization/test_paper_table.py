@@ -52,7 +52,8 @@ def test_latex_has_the_same_cells(tmp_path):
 
 
 def test_every_letter_of_latex_is_escaped():
-    undone = escape_latex(NASTY)
+    assert escape_latex("all-to-all --lr") == "all-to-all -{}-lr"
+    undone = escape_latex(NASTY).replace("-{}", "-")
     for letter, markup in sorted(LATEX.items(), key=lambda item: -len(item[1])):
         undone = undone.replace(markup, "" if letter in "\\{}" else "x")
     assert not set(undone) & set("\\{}$&#%_^~<>|\"`")

@@ -35,12 +35,12 @@ def make_curve(first, last):
     return Curve("a stage", [lines], {"color": "black"})
 
 
-@pytest.mark.parametrize("first, last, insets", [(8, 10, 0), (8, 8.25, 1), (0, 2, 0), (8, 24, 0)])
-def test_the_epochs_are_linear_and_a_very_short_stage_2_has_an_inset(first, last, insets):
+@pytest.mark.parametrize("first, last, left", [(8, 10, 0), (8, 8.25, 7.5), (0, 2, 0), (8, 24, 0)])
+def test_the_epochs_are_linear_and_begin_shortly_before_a_very_short_stage_2(first, last, left):
     figure = draw_loss_curves([make_curve(0, 8), make_curve(first, last)], Shown().loss, ["test"])
     [axes] = figure.axes
-    assert axes.get_xscale() == "linear" and len(axes.child_axes) == insets
-    assert ("partly reset weights" in figure.legends[0].get_title().get_text()) == (first > 0)
+    assert axes.get_xscale() == "linear" and max(0, axes.get_xlim()[0]) == left
+    assert ("partly reset weights" in figure.get_label()) == (first > 0)
 
 
 def test_seeds_with_other_evaluations_have_a_mean_curve_as_far_as_all_have_come():
@@ -75,20 +75,20 @@ def test_each_share_has_a_row_and_the_report_leads_with_the_result(tmp_path):
 @pytest.mark.slow
 def test_an_experiment_shows_both_losses_with_grey_controls(tmp_path):
     flags = "--pruning_algorithm if dice --train_ratio 0.7 --epochs 4 --stage2_from stage1 --stage2_epochs 1"
-    figure = draw_experiment(prune(tmp_path, *flags.split()) / "experiment/experiment.json", width=6.8, has_both=True)
-    assert figure.get_suptitle() == "mlp on digits"
+    figure = draw_experiment([prune(tmp_path, *flags.split()) / "experiment/experiment.json"], width=6.8, has_both=True)
+    assert "mlp on digits" in figure.get_label()
     assert [axes.get_ylabel().split()[0] for axes in figure.axes] == ["test", "training"]
     for axes in figure.axes:
         coloured = [line.get_label() for line in axes.lines if len(set(to_rgb(line.get_color()))) > 1]
         assert coloured == ["IF", "published DICE"] and len(axes.lines) == 6
-        assert 0.7 < locate_epoch(axes, 4) < 0.8  # four of five epochs, and the margins
+    assert 0.7 < locate_epoch(figure.axes[1], 4) < 0.8  # four of five epochs, and the margins
 
 
 @pytest.mark.slow
-def test_the_title_has_no_digests_of_a_programs_objects(tmp_path):
+def test_the_caption_has_no_digests_of_a_programs_objects(tmp_path):
     flags = {"methods": ["if"], "keep": [0.7], "workers": 2, "epochs": 1, "max_train": 200, "results_dir": tmp_path}
     experiment = dl.experiment(load_digits(return_X_y=True), model=nn.Sequential(nn.Linear(64, 10)), **flags)
-    assert experiment.plot("loss").get_suptitle() == "Sequential"
+    assert "Trained: Sequential. " in experiment.plot("loss").get_label()
 
 
 @pytest.mark.slow
@@ -96,7 +96,7 @@ def test_a_correction_is_not_called_a_pruning(tmp_path):
     for flags, change in ("--wrong_labels relabel", "correcting"), ("--pruning_algorithm if", "pruning"):
         run = prune(tmp_path, *f"{flags} --flip_labels 0.2 --epochs 8 --stage2_from stage1".split())
         figure = draw_stage_losses(run, has_both=True)
-        assert figure.get_suptitle() == f"Loss before and after {change}: mlp on digits"
+        assert figure.get_label().startswith(f"Loss before and after {change}: mlp on digits. ")
         assert [text.get_text().strip() for text in figure.axes[0].texts] == [change]
         assert not any("100 %" in text.get_text() for text in figure.legends[0].texts)
         [path] = run.glob("comparison_relabel*.json" if change == "correcting" else "comparison_if_0.95*.json")

@@ -111,8 +111,8 @@ def test_both_stages_are_two_means_with_bands_in_a_column(run, draw):
     assert figure.get_figwidth() == 3.4 and figure.axes[0].get_ylabel().startswith("test loss")
     figure = draw(run, "--curves", "validation")
     assert read_legend(figure) == ["stage 1: all samples", "stage 2: random, 85 % kept", f"stage 2: {PRUNED}"]
-    said = figure.legends[0].get_title().get_text()
-    assert "mean ± standard deviation of 3 seeds" in said and "validation samples were used for pruning" in said
+    said = figure.get_label()
+    assert "Mean ± standard deviation of 3 seeds" in said and "Validation samples were used for pruning" in said
 
 
 @pytest.mark.pixels
@@ -146,7 +146,7 @@ def test_a_control_is_drawn_where_it_is_alone_or_asked_for(tmp_path, draw):
     make_stage(tmp_path, "stage1", 3)
     control = make_stage(tmp_path, "stage2_random_0.85", 3)
     alone = draw(tmp_path, "--loss")
-    assert read_legend(alone)[1:] == [random] and "pruning" not in alone.legends[0].get_title().get_text()
+    assert read_legend(alone)[1:] == [random] and "used for pruning" not in alone.get_label()
     make_stage(tmp_path, IF, 3)
     assert read_legend(draw(control, "--loss"))[1:] == [random]
     shutil.rmtree(control)
@@ -265,6 +265,16 @@ def test_tables_and_reports_mark_unfinished_stages(run, tmp_path, capsys):
     assert f"{IF}: {said}." in write_report(run).read_text(encoding="utf-8")
     assert f"{IF}: unfinished." in (run / "seed-2" / "report.html").read_text(encoding="utf-8")
     assert "unfinished" not in (run / "seed-0" / "report.html").read_text(encoding="utf-8")
+
+
+def test_a_number_of_the_logs_is_drawn_by_its_name(tmp_path, draw, capsys):
+    stage = make_stage(tmp_path, "stage1", 3, is_finished=False)
+    MetricsLog(stage / "metrics.jsonl").append({"round": 30, "epoch": 5, "my/norm": 7, "remark": "text"})
+    assert "my/norm" in refused(capsys, tmp_path, "--curves", "my/nrm")
+    assert "unknown" in refused(capsys, tmp_path, "--curves", "remark")
+    loss, norm = draw(tmp_path, "--curves", "test", "my/norm").axes
+    assert norm.lines[0].get_xydata().tolist() == [[5, 7]] and norm.get_ylabel() == "my/norm"
+    assert norm.get_ylim() != loss.get_ylim()
 
 
 def test_a_real_run_is_drawn(pruned_run, draw):

@@ -49,7 +49,7 @@ class Observer:
         """React to the end of a round."""
 
     def evaluation(self, line: dict[str, Any]) -> None:
-        """React to an evaluation. ``line`` is the line that is written to metrics.jsonl."""
+        """React to an evaluation. ``line`` goes to metrics.jsonl, and ``--curves`` draws a number that you add."""
 
     def end(self, summary: dict[str, Any]) -> None:
         """React to the end of the run. ``summary`` is what will be written to summary.json."""

@@ -1,67 +1,46 @@
-"""Magnify the ends of loss curves in an inset, since the high losses of the first epochs press them together."""
+"""Fit the axes of loss curves to the end of the training, since the first epochs would press the curves together."""
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-
 import numpy as np
 from matplotlib.axes import Axes
-from matplotlib.lines import Line2D
-from matplotlib.ticker import MaxNLocator
 
 from decentralized.visualization.drawing.stage_axis import list_marks
-from decentralized.visualization.drawing.style import GREY
 
-END = 0.6  # the share of the training after which the inset begins
-APART = 0.3  # of a panel's height: curves that end further apart need no inset
-INSET = (0.52, 0.58, 0.46, 0.4)  # left, bottom, width and height, as shares of the panel
-SHORT_STAGE, INSET_OF_STAGE = 0.12, (0.33, 0.58, 0.42, 0.4)  # its share of the epochs; left of the mark's name
-CLEARED = (0.3, 0.45)  # to the right of the first, the curves stay below the second
-MOST_GROWTH = 0.35  # of a scale that other panels share, whose curves it would flatten too
+FEWEST_POINTS = 5  # of a curve that has an early and a late part
+FLAT = 1 / 3  # of the whole range of the losses: if the late ones span more, the axis stays whole
+MARGIN = 0.06  # of the range that an axis shows
+SHORT_STAGE = 0.12  # of all epochs: a shorter stage 2 could hardly be seen
+EARLIER_LENGTHS = 2  # of a short stage 2, which the axis shows before it
 
 
-def magnify_ends(axes: Axes) -> None:
-    """Add the inset where the curves end close together. The panel grows upwards until the inset hides no curve."""
-    if list_marks(axes):
-        magnify_short_stage(axes)
-        return
-    lines = [line for line in axes.lines if np.size(line.get_xdata()) >= 5]
-    if len(lines) < 2:
-        return
-    curves = [np.asarray(line.get_xydata()) for line in lines]
-    epochs, losses = np.concatenate(curves).T
-    scale = axes.yaxis.get_transform()
-    low, high = scale.transform(np.array(axes.get_ylim()))
-    if np.ptp(scale.transform(np.array([curve[-1, 1] for curve in curves]))) > APART * (high - low):
-        return
-    highest = scale.transform(losses[epochs >= CLEARED[0] * epochs.max()]).max()
-    top = max(high, low + (highest - low) / CLEARED[1])
-    if len(axes.get_shared_y_axes().get_siblings(axes)) > 1 and top - high > MOST_GROWTH * (high - low):
-        return
-    axes.set_ylim(*scale.inverted().transform(np.array([low, top])))
-    ends = [curve[curve[:, 0] >= min(END * curve[-1, 0], curve[-2, 0])] for curve in curves]
-    draw_inset(axes.inset_axes(INSET), lines, ends)
+def fit_to_late_losses(axes: Axes) -> bool:
+    """Fit the axes to the second half of each curve, also of panels with the same scale. Return whether it did."""
+    panels = axes.get_shared_y_axes().get_siblings(axes)
+    lines = [line for panel in panels for line in panel.lines]
+    curves = [np.asarray(line.get_xydata()) for line in lines if np.size(line.get_xdata())]
+    if len(axes.lines) < 2 or max(map(len, curves), default=0) < FEWEST_POINTS:
+        return False
+    lowest = min(curve_T2[:, 1].min() for curve_T2 in curves)
+    highest = max(curve_T2[:, 1].max() for curve_T2 in curves)
+    highest_late = max(curve_T2[len(curve_T2) // 2 :, 1].max() for curve_T2 in curves)
+    if not 0 < highest_late - lowest < FLAT * (highest - lowest):
+        return False
+    lowest_edge = min(lowest, *(panel.dataLim.y0 for panel in panels))  # of the bands
+    margin = MARGIN * (highest_late - lowest_edge)
+    top = highest_late + margin
+    axes.set_ylim(max(lowest_edge - margin, min(lowest, 0)), top)
+    entries = [int(np.argmax(curve_T2[:, 1] <= top)) for curve_T2 in curves]  # the first point of each in the panel
+    first_epoch = min(float(curve_T2[max(0, entry - 1), 0]) for curve_T2, entry in zip(curves, entries, strict=True))
+    last_epoch = max(curve_T2[-1, 0] for curve_T2 in curves)
+    axes.set_xlim(first_epoch, last_epoch + MARGIN * (last_epoch - first_epoch))
+    return True
 
 
-def magnify_short_stage(axes: Axes) -> None:
-    """Give a continued stage 2 an inset of its own, if the axis of epochs leaves it too little room."""
-    start = min(float(np.asarray(mark.get_paths()[0].vertices)[0, 0]) for mark in list_marks(axes))
-    lines = [line for line in axes.lines if np.max(line.get_xdata(), initial=0) > start]
-    curves = [np.asarray(line.get_xydata()) for line in lines]
-    if curves and start > (1 - SHORT_STAGE) * max(curve[-1, 0] for curve in curves):
-        draw_inset(axes.inset_axes(INSET_OF_STAGE), lines, [curve[curve[:, 0] >= start] for curve in curves])
-
-
-def draw_inset(inset: Axes, lines: Sequence[Line2D], parts: Sequence[np.ndarray]) -> None:
-    """Draw a part [T, 2] of each line, with its look."""
-    for line, part in zip(lines, parts, strict=True):
-        inset.plot(
-            *part.T, color=line.get_color(), linestyle=line.get_linestyle(), linewidth=1.1, zorder=line.zorder,
-            marker=line.get_marker(), fillstyle=line.get_fillstyle(), markersize=4, markevery=[-1],
-        )  # fmt: skip
-    inset.xaxis.set_major_locator(MaxNLocator(2))
-    inset.yaxis.set_major_locator(MaxNLocator(3))
-    inset.ticklabel_format(useOffset=False)
-    inset.tick_params(length=2, pad=1)
-    inset.grid(False)
-    inset.spines[:].set(visible=True, color=GREY, linewidth=0.6)
+def fit_to_short_stage(axes: Axes) -> None:
+    """Begin the axis of epochs shortly before a continued stage 2, if the whole axis would leave it too little room."""
+    starts = [float(np.asarray(mark.get_paths()[0].vertices)[0, 0]) for mark in list_marks(axes)]
+    end = max((float(np.max(line.get_xdata(), initial=0)) for line in axes.lines), default=0)
+    if starts and 0 < (length := end - min(starts)) < SHORT_STAGE * end:
+        axes.set_xlim(min(starts) - EARLIER_LENGTHS * length, end + 0.1 * length)
+        axes.locator_params(axis="x", integer=False)

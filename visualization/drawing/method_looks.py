@@ -1,4 +1,4 @@
-"""A colour and dashes for each method of pruning, the same in every figure.
+"""A colour and a mark for each method of pruning, the same in every figure.
 
 Where a figure has several shares of a method, marks name the shares. Where it has several runs, dashes name the runs.
 Controls are grey.
@@ -10,7 +10,18 @@ import zlib
 from collections.abc import Sequence
 from typing import Any
 
-from decentralized.visualization.drawing.style import BLACK, DASHES, MARKS, METHODS, OTHER, category
+from decentralized.visualization.drawing.style import (
+    BLACK,
+    DASHES,
+    MARKS,
+    METHODS,
+    ORANGE,
+    OTHER,
+    PINK,
+    PURPLE,
+    SKY,
+    category,
+)
 
 Look = dict[str, Any]  # arguments of a line
 
@@ -20,7 +31,10 @@ UNSCORED: dict[str, Look] = {
     "drop": OTHER,
     "relabel": {"color": "#8C510A", "marker": "P"},
 }
-OWN_COLOURS = ("#332288", "#999933", "#882255", "#44AA99", "#AA4499")  # of Tol's muted palette, for users' methods
+CONTROLS = ("random", "random_scores", "noprune")
+OWN_COLOURS = ("#882255", "#999933", "#8C510A")  # wine, olive and brown, for users' methods
+OWN_MARKS = ("<", ">", "p", "d")
+SPARE_COLOURS = (PURPLE, SKY, ORANGE, PINK, *OWN_COLOURS)  # for a curve whose own colour is taken
 FILLS = ("full", "left", "none")
 MARK_SPACING = 0.2  # between the marks on a curve, in diagonals of the panel
 
@@ -32,21 +46,28 @@ def style_method(method: str | None) -> Look:
     """
     if method is None:
         return dict(ALL_SAMPLES)
-    if look := METHODS.get(method) or UNSCORED.get(method):
+    if look := _find_built_in(method):
         return dict(look)
     number = zlib.crc32(method.encode(errors="replace"))
-    return {"color": OWN_COLOURS[number % len(OWN_COLOURS)], "marker": MARKS[number % len(MARKS)]}
+    return {"color": OWN_COLOURS[number % len(OWN_COLOURS)], "marker": OWN_MARKS[number % len(OWN_MARKS)]}
 
 
-def style_methods(methods: Sequence[str]) -> list[Look]:
-    """Return a look for each line of a figure. A colour that comes again gets other dashes and another mark."""
+def _find_built_in(method: str) -> Look | None:
+    """Return the look of a built-in method. A run with both formulas of a method adds one of them to its name."""
+    return (METHODS | UNSCORED).get(method.removesuffix("_published").removesuffix("_centred"))
+
+
+def style_methods(methods: Sequence[str | None]) -> list[Look]:
+    """Return a look for each line of a figure. A colour or a mark that would come again is replaced by a free one."""
     looks = [{"linestyle": "-"} | style_method(method) for method in methods]
-    for look, repeat in zip(looks, _count_repeats([look["color"] for look in looks]), strict=True):
-        if repeat:
-            other_marks = [mark for mark in reversed(MARKS) if mark != look["marker"]]
-            look["marker"] = other_marks[(repeat - 1) % len(other_marks)]
-            look["markerfacecolor"] = "white"
-            look["linestyle"] = DASHES[repeat % len(DASHES)]
+    for name, spare in ("color", SPARE_COLOURS), ("marker", (*OWN_MARKS, *MARKS)):
+        values = [look[name] for look in looks]
+        free = [value for value in spare if value not in values]
+        for look, repeat in zip(looks, _count_repeats(values), strict=True):
+            if repeat and free:
+                look[name] = free.pop(0)
+            elif repeat:
+                look |= {"linestyle": DASHES[repeat % len(DASHES)], "markerfacecolor": "white"}
     return looks
 
 
@@ -67,7 +88,7 @@ def style_stages_of_run(methods: Sequence[str | None], shares: Sequence[float]) 
                 number += 1
             taken.add((look["color"], number))
             fill, mark = divmod(number, len(MARKS))
-            look |= {"marker": MARKS[mark], "fillstyle": FILLS[fill % len(FILLS)]} | _space_marks(place, len(looks))
+            look |= {"marker": MARKS[mark], "fillstyle": FILLS[fill % len(FILLS)]} | space_marks(place, len(looks))
     return looks
 
 
@@ -90,11 +111,11 @@ def style_stages(methods: Sequence[str | None], runs: Sequence[object], shares: 
         look: Look = {"color": colour, "linestyle": DASHES[number % len(DASHES)]}
         look["marker"] = MARKS[number % len(MARKS)]  # dashes alone vanish on top of a solid line of the same colour
         look["markerfacecolor"] = "white" if number % 2 else colour
-        looks.append(look | _space_marks(place, len(methods)))
+        looks.append(look | space_marks(place, len(methods)))
     return looks
 
 
-def _space_marks(place: int, curves: int) -> Look:
+def space_marks(place: int, curves: int) -> Look:
     """Return where one of several curves has its marks, so that they do not hide those of the others."""
     return {"markevery": (MARK_SPACING * (place + 1) / (curves + 1), MARK_SPACING), "markersize": 5}
 

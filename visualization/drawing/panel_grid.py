@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+import re
 import textwrap
 from collections.abc import Hashable, Mapping, Sequence
 from typing import cast
@@ -14,16 +15,24 @@ from matplotlib.lines import Line2D
 
 from decentralized.utils.errors import UsageError, unknown_name
 from decentralized.visualization.drawing import style
+from decentralized.visualization.drawing.paper_figure import ONE_COLUMN
 
 Names = Mapping[str, str] | Sequence[str] | None  # new names by the old ones, as words OLD=NEW, or for all curves
 
-NARROWEST = 1.7  # inches of a panel
+NARROWEST = 1.35  # inches of a panel
+MOST_COLUMNS = 4
+TEXT_WIDTH = 5.5  # inches of the text in many papers with one column
+
+
+def choose_width(panels: int) -> float:
+    """Return the inches of a figure for a paper: a column for one or two panels, and otherwise the whole text."""
+    return ONE_COLUMN if panels <= 2 else TEXT_WIDTH
 
 
 def count_columns(panels: int, width: float) -> int:
-    """Return how many panels stand side by side."""
-    wanted = panels if panels <= 3 else math.ceil(math.sqrt(panels))
-    return max(1, min(wanted, int(width / NARROWEST)))
+    """Return how many panels stand side by side, so that the rows are few and about equally full."""
+    rows = math.ceil(panels / max(1, min(MOST_COLUMNS, int(width / NARROWEST))))
+    return math.ceil(panels / rows)
 
 
 def choose_font_size(panels: int, width: float) -> int:
@@ -41,8 +50,19 @@ def add_panels(titles: Sequence[str], width: float, together: int = 1) -> Figure
     for place, title in enumerate(titles):
         axes = figure.add_subplot(rows, columns, place + 1)
         if title:
-            axes.set_title(textwrap.fill(style.plain(title, 120), int(96 / points * width / columns)), fontsize=points)
+            axes.set_title(wrap_title(title, int(110 / points * (width / columns - 0.3))), fontsize=points)
     return figure
+
+
+def wrap_title(title: str, letters: int) -> str:
+    """Return a title in lines of so many letters. It breaks after commas where that is enough."""
+    lines: list[str] = []
+    for phrase in re.split("(?<=,) ", style.plain(title, 120)):
+        if lines and len(lines[-1]) + len(phrase) < letters:
+            lines[-1] += f" {phrase}"
+        else:
+            lines += textwrap.wrap(phrase, max(letters, 8) + 1)
+    return "\n".join(lines)
 
 
 def share_scales(panels: Sequence[Axes], quantities: Sequence[Hashable]) -> dict[Hashable, Axes]:
@@ -55,31 +75,32 @@ def share_scales(panels: Sequence[Axes], quantities: Sequence[Hashable]) -> dict
     return first_panels
 
 
-def finish_panels(figure: Figure, notes: Sequence[str]) -> Figure:
-    """Remove repeated labels, and add the legend with these lines above it. Return the figure."""
+def finish_panels(figure: Figure) -> Figure:
+    """Remove repeated labels, and add the legend. Return the figure."""
     width = figure.get_figwidth()
     columns = cast(GridSpec, figure.axes[0].get_gridspec()).ncols
     points = choose_font_size(len(figure.axes), width)
     has_one_quantity = len({axes.get_ylabel() for axes in figure.axes}) == 1
     handles: dict[str, Line2D] = {}
     for place, axes in enumerate(figure.axes):
-        for part in (axes, *axes.child_axes):
-            part.tick_params(which="both", labelsize=points)
+        axes.tick_params(which="both", labelsize=points)
         axes.set_xlabel(axes.get_xlabel() if place + columns >= len(figure.axes) else "", fontsize=points + 1)
         axes.set_ylabel("" if place % columns and has_one_quantity else axes.get_ylabel(), fontsize=points + 1)
+        if place % columns and axes.get_shared_y_axes().joined(axes, figure.axes[place - 1]):
+            axes.tick_params(axis="y", labelleft=False)
         handles |= {str(line.get_label()): line for line in axes.lines}
     letters = int(120 / points * width)  # that fit into a line
     labels = [style.plain(label, max(12, letters - 9)) for label in handles]
-    entries_a_line = max(1, letters // (8 + max(map(len, labels))))
-    if sum(8 + len(label) for label in labels) <= letters:
-        entries_a_line = len(labels)
-    lines = [line for note in notes if note for line in textwrap.wrap(style.plain(note, 200), letters)]
+    legend_lines = math.ceil(len(labels) / max(1, letters // (6 + max(map(len, labels)))))
+    if sum(6 + len(label) for label in labels) <= letters:
+        legend_lines = 1
     figure.legend(
-        handles.values(), labels, loc="outside lower center", ncols=entries_a_line, fontsize=points,
-        title="\n".join(lines), title_fontsize=points,
+        handles.values(), labels, loc="outside lower center", ncols=math.ceil(len(labels) / legend_lines),
+        fontsize=points, columnspacing=1.2, handletextpad=0.5,
     )  # fmt: skip
-    legend_lines = len(lines) + math.ceil(len(labels) / entries_a_line)
-    figure.set_figheight(figure.get_figheight() + 0.023 * points * legend_lines)
+    title_lines = max(len(axes.get_title("left").splitlines()) for axes in figure.axes)
+    rows = math.ceil(len(figure.axes) / columns)
+    figure.set_figheight(figure.get_figheight() + 0.023 * points * (legend_lines + rows * max(0, title_lines - 2)))
     return figure
 
 

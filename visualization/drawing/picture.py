@@ -6,6 +6,8 @@ import base64
 from dataclasses import dataclass
 from pathlib import Path
 
+from decentralized.visualization.drawing.captions import locate_caption
+
 
 @dataclass(frozen=True)
 class Picture:
@@ -15,6 +17,12 @@ class Picture:
     alt: str
     template: str = "picture"
     of: str = ""
+
+    @property
+    def caption(self) -> str:
+        """Return the caption that was saved beside it, or nothing."""
+        path = locate_caption(self.path)
+        return path.read_text(encoding="utf-8", errors="replace").strip() if path.is_file() else ""
 
     @property
     def source(self) -> str:

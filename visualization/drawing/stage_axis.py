@@ -16,6 +16,6 @@ def list_marks(axes: Axes) -> list[Collection]:
 
 
 def explain_stage2(panels: Sequence[Axes]) -> list[str]:
-    """Return the notes for a legend, which say why the loss jumps where a stage 2 continues."""
+    """Return the notes for a caption, which say why the loss jumps where a stage 2 continues."""
     is_continued = any(map(list_marks, panels))
     return ["the loss jumps because a continued stage 2 starts from partly reset weights"] if is_continued else []

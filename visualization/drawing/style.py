@@ -27,7 +27,7 @@ from matplotlib.ticker import LogLocator, MaxNLocator, NullFormatter, ScalarForm
 
 from decentralized.storage.run_files import PathLike, write_atomically
 from decentralized.storage.schema import Graph
-from decentralized.utils.registry import INFLUENCE
+from decentralized.visualization.drawing.captions import save_caption
 from decentralized.visualization.drawing.fonts import add_fonts, has_postscript_font, measure_text, plain
 
 Lines = list[dict[str, Any]]
@@ -36,18 +36,24 @@ P = ParamSpec("P")
 # Okabe and Ito's palette, told apart with every common colour blindness (yellow left out: too pale on white).
 BLUE, ORANGE, GREEN, RED = "#0072B2", "#E69F00", "#009E73", "#D55E00"
 SKY, PINK, BLACK, GREY = "#56B4E9", "#CC79A7", "#000000", "#8C8C8C"
+PURPLE = "#5D3A9B"
 CATEGORIES = (BLUE, RED, GREEN, PINK, ORANGE, SKY, BLACK)
 DASHES = ("-", "--", ":", "-.")
 
 MARKS = ("o", "s", "D", "^", "v", "P", "*")
 
-# One colour and mark a method of pruning, the same in every picture: by its place in the registry.
-METHODS = {
-    name: {"color": CATEGORIES[k % len(CATEGORIES)], "marker": MARKS[k % len(MARKS)]}
-    for k, name in enumerate(name for name in INFLUENCE if name != "random")
-} | {"random": {"color": GREY, "marker": "X", "linestyle": "--"}}
-METHODS["random_scores"] = {"color": "#595959", "marker": "*", "linestyle": "-.", "zorder": 2.5}
-METHODS["kfac"] = {"color": "#5D3A9B", "marker": "h"}
+# One colour and mark a method of pruning, the same in every picture. The three main ones differ most.
+METHODS: dict[str, dict[str, Any]] = {
+    "cascade": {"color": PINK, "marker": "o"},
+    "dice": {"color": RED, "marker": "s"},
+    "delete": {"color": GREEN, "marker": "D"},
+    "if": {"color": BLUE, "marker": "^"},
+    "el2n": {"color": ORANGE, "marker": "v"},
+    "forgetting": {"color": SKY, "marker": "P"},
+    "random_scores": {"color": "#595959", "marker": "*", "linestyle": "-.", "zorder": 2.5},
+    "kfac": {"color": PURPLE, "marker": "h"},
+    "random": {"color": GREY, "marker": "X", "linestyle": "--"},
+}
 OTHER = {"color": ORANGE, "marker": "v"}
 
 # Above these numbers a picture leaves out what could no longer be read (or drawn in seconds), and says so.
@@ -135,7 +141,7 @@ def name_log_scales(axes: Axes) -> None:
 
 def save(figure: Figure, path: PathLike) -> Path:
     """Write ``figure`` atomically: as PDF or SVG where the path ends so, else as PNG. Texts stay texts in them, and the
-    same figure gives the same file. Raises UsageError where the disk refuses."""
+    same figure gives the same file. Its caption goes beside it. Raises UsageError where the disk refuses."""
     path = Path(path)
     kind = path.suffix.lower().removeprefix(".")
     kind = kind if kind in FORMATS else "png"
@@ -146,6 +152,7 @@ def save(figure: Figure, path: PathLike) -> Path:
             matplotlib.rcParams["pdf.fonttype"] = 3
         write = write_png if kind == "png" else functools.partial(type(figure).savefig, format=kind, **FORMATS[kind])
         write_atomically(path, lambda file: write(figure, file))
+    save_caption(figure, path)
     return path
 
 

@@ -88,10 +88,10 @@ def find_compared_stages(runs: Sequence[PathLike], names: Sequence[str] | None) 
     return choose_compared_stages(runs, names)
 
 
-def style_groups(groups: Sequence[StageGroup], is_one_run: bool = False) -> list[Look]:
+def style_groups(groups: Sequence[StageGroup]) -> list[Look]:
     """Return the look of each stage: the colour of its method, and the dashes of its run."""
     prunings = [read_pruning(group) for group in groups]
-    runs = [None if is_one_run else identify_run(group) for group in groups]
+    runs = [identify_run(group) for group in groups]
     return style_stages([one.get("algorithm") for one in prunings], runs, [one.get("ratio", 1) for one in prunings])
 
 

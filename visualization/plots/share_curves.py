@@ -15,6 +15,8 @@ from matplotlib.figure import Figure
 from matplotlib.ticker import MaxNLocator, PercentFormatter
 from numpy.typing import ArrayLike
 
+from decentralized.visualization.drawing.bands import choose_bands, describe_bands
+from decentralized.visualization.drawing.captions import add_caption
 from decentralized.visualization.drawing.measures import Measure, metric_scale
 from decentralized.visualization.drawing.method_looks import Look
 from decentralized.visualization.drawing.panel_grid import Names, add_panels, finish_panels, rename_curves, share_scales
@@ -37,6 +39,7 @@ class ShareCurve(NamedTuple):
     mean_R: ArrayLike
     deviation_R: ArrayLike | None
     look: Look
+    is_control: bool = False
 
 
 class SharePanel(NamedTuple):
@@ -52,23 +55,26 @@ class SharePanel(NamedTuple):
 def draw_share_panels(
     panels: Sequence[SharePanel], width: float, seeds: int, notes: Sequence[str], names: Names = None
 ) -> Figure:
-    """Draw the panels with one legend, in a figure of this ``width`` in inches."""
+    """Draw the panels with one legend, in a figure of this ``width`` in inches. ``notes`` go into its caption."""
     levels = [level.label for panel in panels for level in panel.levels]
     labels = rename_curves(levels + [curve.label for panel in panels for curve in panel.curves], names)
     figure = add_panels([panel.title for panel in panels], width)
+    bands = []
     for axes, panel in zip(figure.axes, panels, strict=True):
+        has_band = choose_bands([True] * len(panel.levels) + [curve.is_control for curve in panel.curves])
+        bands += has_band
         for level, dashes in zip(panel.levels, itertools.cycle([":", "-.", "--"])):
             axes.axhline(level.mean, color=BLACK, linewidth=1.1, linestyle=dashes, label=labels[level.label])
-            if level.deviation is not None:
+            if level.deviation is not None and has_band[0]:
                 ends = level.mean - level.deviation, level.mean + level.deviation
                 axes.axhspan(*ends, color=BLACK, alpha=0.06, linewidth=0)
-        for curve in panel.curves:
-            draw_curve(axes, curve, labels[curve.label])
+        for curve, is_banded in zip(panel.curves, has_band[len(panel.levels) :], strict=True):
+            draw_curve(axes, curve if is_banded else curve._replace(deviation_R=None), labels[curve.label])
         axes.set(xlabel="samples kept", ylabel=panel.metric.label("test"))
         mark_shares(axes, sorted({share for curve in panel.curves for share in np.ravel(curve.shares_R)}))
     for axes in share_scales(figure.axes, [panel.metric.label("test") for panel in panels]).values():
         metric_scale(axes, panels[figure.axes.index(axes)].metric)
-    return finish_panels(figure, [f"mean ± standard deviation of {seeds} seeds" if seeds > 1 else "one seed", *notes])
+    return add_caption(finish_panels(figure), [*describe_bands(seeds, bands), *notes])
 
 
 def draw_curve(axes: Axes, curve: ShareCurve, label: str) -> None:

@@ -19,7 +19,7 @@ from decentralized.visualization.reading import varied_settings
 from decentralized.visualization.reading.run_rows import Row, number_data, read_row
 
 OBJECT_DIGEST = re.compile(r"-[0-9a-f]{6}$")  # ends the name of a program's network or arrays
-READERS = ("imagefolder", "audiofolder", "timeseries", "text", "table")  # they say what kind of data, not which
+READERS = ("imagefolder", "audiofolder", "timeseries", "text", "table", "arrays")  # kinds of data, not names
 PATHS = {  # settings that may name a file or a folder
     flag.name for flag in dataclasses.fields(PruningConfig) if re.search("FILE|FOLDER", flag.metadata["metavar"] or "")
 }
@@ -67,7 +67,7 @@ def group_seeds(stages: Sequence[PathLike]) -> dict[str, list[Path]]:
 
 def phrase_flags(flags: dict[str, str]) -> str:
     """Return the values of flags in words, such as "ring, alpha 0.1"."""
-    return ", ".join(_phrase_value(name, _spell_value(name, value)) for name, value in flags.items())
+    return ", ".join(_phrase_value(name, spell_value(name, value)) for name, value in flags.items())
 
 
 def _read_rows(folders: Sequence[PathLike]) -> list[Row]:
@@ -153,7 +153,7 @@ def spell_settings(rows: Sequence[Row], name: str) -> list[str]:
     if name == "pruning":
         return [_spell_pruning(row) for row in rows]
     values = [varied_settings.get_effective_setting(row, name) for row in rows]
-    texts = [_spell_value(name, value) for value in values]
+    texts = [spell_value(name, value) for value in values]
     return number_alike(texts, [varied_settings.spell_setting(value) for value in values])
 
 
@@ -165,12 +165,12 @@ def _spell_pruning(row: Row) -> str:
     return name_pruning(pruning | {"is_centred": row.is_centred, "is_control": row.is_control})
 
 
-def _spell_value(name: str, value: object) -> str:
+def spell_value(name: str, value: object) -> str:
     """Return a setting for a reader, without the folders of a file or of own code."""
     if isinstance(value, bool):
         return "yes" if value else "no"
     if isinstance(value, list):
-        return " ".join(_spell_value(name, one) for one in value)
+        return " ".join(spell_value(name, one) for one in value)
     if name == "kept" and isinstance(value, int | float):
         return format_share(value)
     if not isinstance(value, str):

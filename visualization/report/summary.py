@@ -87,6 +87,7 @@ def list_pruning_headlines(run: Records) -> list[Headline]:
     note = f"the model is in {locate_new_model(run.folder, record).name}"
     if record["seeds"] > 1:
         note = f"mean of {record['seeds']} seeds, whose reports name their models"
+    note = f"{pruning_sentences.name_stage2(record)}: {note}"
     return [Headline(f"test {metric.words} after {action}", metric.format(value), note)]
 
 
@@ -123,7 +124,7 @@ def name_data(run: Records) -> str:
     """Return the training samples of a run in words: how many, and of which data set or file."""
     name, path = get_reader_name(run.config.get("dataset_name", "their data")), run.config.get("dataset_path")
     unit = "rows" if is_table_data(name) else UNITS.get(name, "samples")
-    if is_table_data(name) or name in UNITS:
+    if is_table_data(name) or name in (*UNITS, "arrays"):
         name = Path(str(path)).name if path else "a table" if is_table_data(name) else ""
     if not run.size:
         return name or unit

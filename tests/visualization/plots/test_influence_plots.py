@@ -276,7 +276,7 @@ def test_sweep_has_a_line_a_method_and_one_for_no_pruning(deviations, tmp_path):
     assert_legible(figure)
     (axes,) = figure.axes
     full, *curves = axes.lines
-    assert len(curves) == 4 and len(axes.collections) == 4 * deviations
+    assert len(curves) == 4 and len(axes.collections) == 3 * deviations
     for k, curve in enumerate(curves):
         np.testing.assert_allclose(curve.get_xydata(), [[0.2, 0.8], [0.6, 0.9], [0.9, 0.95 - 0.01 * k]])
     for band in axes.collections:
@@ -294,7 +294,7 @@ def test_sweep_over_seeds_says_how_many_and_shows_the_spread_of_both_stages():
     figure = draw_stored_sweep(sweep)
     assert_legible(figure)
     (axes,) = figure.axes
-    assert figure.legends[0].get_title().get_text() == "mean ± standard deviation of 5 seeds"
+    assert figure.get_label() == "Mean ± standard deviation of 5 seeds."
     (band,) = axes.patches
     np.testing.assert_allclose([band.get_y(), band.get_height()], [0.953, 0.008])
 
