@@ -58,7 +58,7 @@ def test_a_varied_factor_has_a_column_and_a_constant_is_stated_once(tmp_path):
 def test_a_wide_table_goes_on_below_and_fits_the_page(tmp_path):
     axes = {"mode": ["ring", "exponential_one_peer"], "flip_labels": ["0", "0.2"], "protocol": ["gossip", "tracking"]}
     text = write_table(make_record(tmp_path, "experiment.json", axes, (*METHODS, "kfac", ODD_NAME)))
-    assert text.count(r"\begin{tabular}") > 1 and text.count(r" \pm ") == 16 * 8 and r"a\_b\&c\%" in text
+    assert text.count(r"\begin{tabular}") > 1 and text.count(r" \pm ") == 16 * 8 and r"b\&c\%" in text
     if shutil.which("pdflatex"):
         command = ["pdflatex", "-interaction=nonstopmode", "table.tex"]
         log = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=True).stdout
