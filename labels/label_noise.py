@@ -136,7 +136,7 @@ class Noise:
         has_label_Cm = sparse.csr_array((np.ones(m, posterior_mC.dtype), (labels_m, np.arange(m))), shape=(C, m))
         counts_CC = (has_label_Cm @ posterior_mC).T.astype(float, order="C")
         is_learned_C = measure_recognition(probabilities_mC, labels_m, before.elsewhere_C) >= LEARNED
-        counted_C = limit_unlearned_labels(counts_CC, is_learned_C)
+        counted_C = limit_errors_of_weak_classes(counts_CC, is_learned_C)
         wrong_m = (1 - posterior_mC[np.arange(m), labels_m]) * counted_C[labels_m]
         rate = wrong_m.mean() + LOWEST_RATE
         # Some labels are wrong more often than others, and a worker that holds mostly those is not more careless.
@@ -174,7 +174,7 @@ class NoiseFits:
         return self.uneven if self.gain > pair_evidence * self.penalty else self.even
 
 
-def limit_unlearned_labels(counts_CC: np.ndarray, is_learned_C: np.ndarray) -> np.ndarray:
+def limit_errors_of_weak_classes(counts_CC: np.ndarray, is_learned_C: np.ndarray) -> np.ndarray:
     """Return which share [C] of the seeming errors with each label counts, from the counts of true class and label.
 
     To a model that has not learned a class all its samples look wrong. So no more of them count than get another label

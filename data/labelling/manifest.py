@@ -113,9 +113,9 @@ def _as_stored(path: Path, row: Row) -> Row:
 
 def _check_learnable(path: Path, names: list[str], rows: list[Row]) -> None:
     """Raises UsageError where there are no labels, or no training row has one of them."""
-    unlearned = sorted(set(names).difference(*(row.labels for row in rows if row.split == "train")))
-    if unlearned or not names:
-        what = f"no training row has the label {unlearned[0]!r}" if names else "no row has a label"
+    untrained = sorted(set(names).difference(*(row.labels for row in rows if row.split == "train")))
+    if untrained or not names:
+        what = f"no training row has the label {untrained[0]!r}" if names else "no row has a label"
         raise UsageError(f"imagefolder: {path / MANIFEST}: {what}, so there is nothing to learn: add such rows")
 
 

@@ -146,7 +146,7 @@ def _check_classes(path: Path, found: Found, kind: Kind, in_folders: bool) -> No
             f"{kind.dataset}: these classes are missing in train or test of {path}: {listed(odd, most=10)}; "
             f"{kind.advice}"
         )
-    unlearned = [sample.file for sample in found.samples if sample.label not in train]
-    found.skipped += say_skipped(unlearned, "of a class without training files", f"{kind.many} of untrained classes")
+    untrained = [sample.file for sample in found.samples if sample.label not in train]
+    found.skipped += say_skipped(untrained, "of a class without training files", f"{kind.many} of untrained classes")
     found.samples = [sample for sample in found.samples if sample.label in train]
     found.notes += _say_untested(found, kind)

@@ -3,7 +3,7 @@
 A model that has learned a sample well is hardly changed by it, so such samples can go. The samples that it has not
 learned are the most influential of all. If all of them stayed, they would outweigh the others, and the new model would
 fit the exceptions. So they are thinned more than the data as a whole, and all go if labels are noisy. Fewer data leave
-more samples unlearned, so the cut grows as the data shrink.
+more samples misclassified, so the cut grows as the data shrink.
 
 The constants are measured in docs/measurements/pruning-results.md.
 
@@ -20,8 +20,8 @@ from decentralized.utils.registry import AUTO, Share
 
 FEWEST_KEPT = 5000  # samples; with fewer, or with fewer
 FEWEST_OF_CLASS = 400  # in the mean class, a cover is better
-CUT_FACTOR = 1.5  # the skipped share of the unlearned samples, over the removed share of all samples
-NOISY = 0.03  # the label check's estimated share of wrong labels, from which all unlearned samples are skipped
+CUT_FACTOR = 1.5  # the skipped share of the misclassified samples, over the removed share of all samples
+NOISY = 0.03  # the estimated share of wrong labels, from which all misclassified samples are skipped
 
 
 class Demand(NamedTuple):
@@ -46,7 +46,7 @@ def measure_sizes(influences_mG: np.ndarray) -> np.ndarray:
 
 
 def choose_skipped_share(kept_share: float, noise: float) -> float:
-    """Return which share of the unlearned samples is skipped. ``noise``: the estimated share of wrong labels."""
+    """Return which share of the misclassified samples is skipped. ``noise``: the estimated share of wrong labels."""
     return min(1, max(CUT_FACTOR * (1 - kept_share), noise / NOISY))
 
 
@@ -56,9 +56,9 @@ def choose_margins(final_k: np.ndarray, early_k: np.ndarray, noise: float) -> np
 
 
 def find_skipped(margins_k: np.ndarray, is_spared_k: np.ndarray, skipped_share: float) -> np.ndarray:
-    """Return which samples [k] are skipped: this share of the unlearned ones, from the lowest margin on."""
-    unlearned = np.flatnonzero((margins_k <= 0) & ~is_spared_k)
-    lowest = unlearned[np.argsort(margins_k[unlearned], kind="stable")]
+    """Return which samples [k] are skipped: this share of the misclassified ones, from the lowest margin on."""
+    misclassified = np.flatnonzero((margins_k <= 0) & ~is_spared_k)
+    lowest = misclassified[np.argsort(margins_k[misclassified], kind="stable")]
     is_skipped_k = np.zeros(len(margins_k), bool)
     is_skipped_k[lowest[: round(skipped_share * len(lowest))]] = True
     return is_skipped_k

@@ -13,7 +13,7 @@ from tests.pruning.tables import CLEAN, IDS
 
 SIZES = IDS + 1.0
 LEARNED = np.ones(240)
-HARDEST_UNLEARNED = np.where(IDS >= 216, 200.0 - IDS, 1)  # the largest sizes have the lowest margins
+HARDEST_MISCLASSIFIED = np.where(IDS >= 216, 200.0 - IDS, 1)  # the largest sizes have the lowest margins
 FLAGS = ("--pruning_algorithm", "if", "--train_ratio", "0.5", "--no-control", "--epochs", "4")
 
 
@@ -34,19 +34,19 @@ def test_in_a_global_scope_the_workers_compete_within_each_class():
     assert sum(i % 2 for i in kept) == 118  # the other worker is not emptied
 
 
-def test_clean_labels_lose_their_lowest_margins_and_noisy_ones_all_unlearned_samples():
-    kept = keep_half(HARDEST_UNLEARNED)
+def test_clean_labels_lose_their_lowest_margins_and_noisy_ones_all_misclassified_samples():
+    kept = keep_half(HARDEST_MISCLASSIFIED)
     assert {216, 217, 218} <= kept and not {237, 238, 239} & kept
-    assert keep_half(HARDEST_UNLEARNED, doubt=np.full(240, 0.1)) == set(range(96, 216))
+    assert keep_half(HARDEST_MISCLASSIFIED, doubt=np.full(240, 0.1)) == set(range(96, 216))
 
 
 def test_noise_at_one_worker_does_not_concern_the_other():
-    kept, clean = keep_half(HARDEST_UNLEARNED, doubt=0.1 * (IDS % 2)), keep_half(HARDEST_UNLEARNED)
+    kept, clean = keep_half(HARDEST_MISCLASSIFIED, doubt=0.1 * (IDS % 2)), keep_half(HARDEST_MISCLASSIFIED)
     assert {i for i in kept if i % 2 == 0} == {i for i in clean if i % 2 == 0} and kept != clean
 
 
 def test_a_helpful_sample_is_never_skipped():
-    assert keep_half(HARDEST_UNLEARNED, doubt=np.full(240, 0.1), is_helpful=IDS >= 216) == set(range(120, 240))
+    assert keep_half(HARDEST_MISCLASSIFIED, doubt=np.full(240, 0.1), is_helpful=IDS >= 216) == set(range(120, 240))
 
 
 def test_a_class_that_was_not_learned_keeps_its_share_with_the_best_margins():
@@ -65,7 +65,7 @@ def test_harmful_samples_and_wrong_labels_go_first_whatever_their_size():
 
 
 def test_a_label_that_was_learned_late_is_skipped_only_under_noise():
-    samples = CLEAN.assign(size=SIZES, early_margin=HARDEST_UNLEARNED)
+    samples = CLEAN.assign(size=SIZES, early_margin=HARDEST_MISCLASSIFIED)
     clean = place_influential(samples, 0.5)
     noisy = place_influential(samples.assign(doubt=0.1), 0.5)
     assert clean[216:].max() < 0.5 < noisy[216:].min()
@@ -98,7 +98,7 @@ def read_kept(stage):
 
 
 def test_a_command_keeps_larger_sizes_than_it_removes(tmp_path, low_border):
-    flags = (*FLAGS, "--epochs", "10", "--partition", "iid")  # few samples stay unlearned, and those are skipped
+    flags = (*FLAGS, "--epochs", "10", "--partition", "iid")  # the few misclassified samples are skipped
     samples = pd.read_csv(prune(tmp_path, *flags) / "scores.csv")
     # A sample competes with the others of its class at its worker.
     ranks_m = samples.groupby(["worker", "label"])["size_if"].rank(pct=True)
