@@ -93,10 +93,10 @@ def join_processes(config: Config) -> Config:
 
 def describe_plan(config: Config) -> str:
     """Return which trainings the command makes."""
-    trainings = ["stage 1 on all samples"]
+    trainings = [sentences.FIRST_TRAINING]
     if wants_baseline(config):
-        condition = "" if config.compare_alone else ", if that is quick"
-        trainings.append(f"each worker alone{condition} (--no-compare_alone skips it)")
+        condition = "" if config.compare_alone else ", unless that takes long"
+        trainings.append(f"train each worker alone as a baseline{condition} (--no-compare_alone skips it)")
     return sentences.describe_trainings(trainings, config.seeds, config.resume)
 
 

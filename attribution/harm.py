@@ -87,7 +87,7 @@ class Team:
     def deal_folds(self, v: int) -> Folds:
         """Return the folds, given the number of own validation samples."""
         if not v:
-            raise UsageError("the test of harm needs validation samples.")
+            raise UsageError("the test for harmful samples needs validation samples.")
         if v <= self.most_folds:
             return Folds(v, v, torch.arange(v))
         return Folds(self.most_folds, v, draw_folds(v, self.most_folds, self.seed))
@@ -147,7 +147,7 @@ def find_harmful_samples(
     val_features_vF = read_array("validation features", val_features_vF, (None, F))
     inputs_vA, labels_v = read_samples(layer_CA, val_features_vF, val_labels_v)
     if not m:
-        raise UsageError("the test of harm needs training samples.")
+        raise UsageError("the test for harmful samples needs training samples.")
     weights_C = read_array("class weights", np.ones(C) if class_weights_C is None else class_weights_C, (C,))
     weights_C = weights_C.to(layer_CA)
     if residuals_mC is None:
@@ -193,15 +193,15 @@ def examine_influences(
 
 def describe_no_harm(validation_samples: int, is_tested: bool = True) -> list[str]:
     """Return what a verdict says where no sample harms or helps. ``is_tested``: the test could be made."""
-    outcome = "found nothing" if is_tested else "could not be made"
+    outcome = "found none" if is_tested else "could not be made"
     lines = [
-        f"the test of harm {outcome}, so the sign of the scores was not used; this does not show that the labels are "
-        "right"
+        f"the test for harmful samples, which raise the validation loss, {outcome}, so the sign of the scores was not "
+        "used; this does not show that the labels are right"
     ]
     if is_tested and validation_samples < NEARLY_ENOUGH:
         lines.append(
             f"with {count_noun(validation_samples, 'validation sample')} this test often misses wrong labels: use "
-            f"about {ADVISED} or more, with checked labels"
+            f"about {ADVISED} or more, with trusted labels"
         )
     return lines
 
@@ -217,13 +217,13 @@ def read_array(name: str, values: Array, shape: tuple[int | None, ...]) -> Tenso
     try:
         tensor = values.detach() if isinstance(values, Tensor) else torch.from_numpy(np.array(values, order="C"))
     except (TypeError, ValueError) as error:
-        raise UsageError(f"the test of harm needs numbers as {name}.") from error
+        raise UsageError(f"the test for harmful samples needs numbers as {name}.") from error
     sizes = zip(shape, tensor.shape, strict=False)
     if tensor.dim() != len(shape) or any(wanted not in (None, size) for wanted, size in sizes):
         wanted = ", ".join("any" if size is None else str(size) for size in shape)
-        raise UsageError(f"the test of harm needs {name} of the shape [{wanted}], not {list(tensor.shape)}.")
+        raise UsageError(f"the test for harmful samples needs {name} of the shape [{wanted}], not {list(tensor.shape)}.")
     if not tensor.isfinite().all():
-        raise UsageError(f"the test of harm needs finite {name}.")
+        raise UsageError(f"the test for harmful samples needs finite {name}.")
     return tensor
 
 

@@ -65,7 +65,7 @@ def read_label_flags(argv: list[str], description: str) -> argparse.Namespace:
     )
     parser.add_argument("--check_with", metavar="NAME", help=CHECK_WITH)
     parser.add_argument(
-        "--checked_labels", choices=("val",), help="with --check_with: the validation and test labels are checked"
+        "--checked_labels", choices=("val",), help="with --check_with: the validation and test labels are trusted"
     )
     parser.add_argument(
         "--device", metavar="NAME", help="the device: auto, cpu, cuda or cuda:K (default: that of the run)"

@@ -55,7 +55,8 @@ def plan_cells(cells: Sequence[Cell], work: Work, is_in_process: bool) -> list[C
     trainings = work.count_trainings(first)
     finished = {cell.name: 0 if first.overwrite else work.count_finished(cell.config) for cell in cells}
     done = sum(finished.values())
-    say(f"the experiment needs {count_noun(trainings * len(cells), 'training')}" + (f"; {done} found" if done else ""))
+    line = f"the experiment needs {count_noun(trainings * len(cells), 'training')}"
+    say(f"{line}; {done} already finished" if done else line)
     if first.cluster and not first.cluster.startswith("local:"):  # other machines, of which nothing is known here
         return list(cells)
 
@@ -81,7 +82,8 @@ def plan_cells(cells: Sequence[Cell], work: Work, is_in_process: bool) -> list[C
     shares_left = [1 - finished[cell.name] / trainings for cell in waiting]
     seconds = sum(share * need.seconds for share, need in zip(shares_left, needs, strict=True))
     seconds *= work.estimate_cost(first) / processes
-    say(f"this takes roughly {format_duration(seconds)}, with {count_noun(processes, 'run')} at a time")
+    side_by_side = f", with {processes} runs at a time" if processes > 1 else ""
+    say(f"this takes roughly {format_duration(seconds)}{side_by_side}")
     if first.cluster or processes == 1:
         return list(cells)
     placement = {"cluster": f"local:{processes}", "threads": max(need.cores for need in needs)}

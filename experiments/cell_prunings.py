@@ -46,6 +46,7 @@ from decentralized.scoring.stage1 import Stage1, check_scorable, open_stage1, ru
 from decentralized.storage.folder_reader import RunFolder
 from decentralized.storage.pruning_sentences import (
     EQUAL_STEPS,
+    SUBJECTS,
     UNSCORED,
     describe_kept,
     describe_stage2_training,
@@ -180,7 +181,7 @@ class Prunings:
         by_random_scores: dict[tuple[Share, str], Path] = {}
         for variant in variants:
             method, ratio = str(variant.config.prunes_by), variant.config.train_ratio
-            with within(f"{spell_method(name_with_options(variant.config, method))}, {describe_kept(ratio)}"):
+            with within(name_progress(variant.config)):
                 stage2 = select_stage2(variant, method, ratio)
                 plan = resolve_plan(variant, stage2)
                 full = derive_full_control(variant, plan)
@@ -214,6 +215,13 @@ class Prunings:
         elif (lines := publish_stage2(*last)) and stage1.config.dataset_name in OF_USERS:
             say(f"{lines[0]} (by the last pruning, {name_column(last[1])})")
         return stages
+
+
+def name_progress(config: PruningConfig) -> str:
+    """Return which pruning is running, such as "pruning by IF, 20 % kept"."""
+    method = name_with_options(config, str(config.prunes_by))
+    name = SUBJECTS.get(method, f"pruning by {spell_method(method)}")
+    return name if config.train_ratio == AUTO else f"{name}, {describe_kept(config.train_ratio)}"
 
 
 def match_control(random: Trained | None, stage2: Stage2) -> Trained | None:
@@ -254,7 +262,7 @@ def describe_choice(stage1: Stage1, method: str, kept_ids: np.ndarray) -> dict[s
             notes["check_notes"] = caveats
         unsound = list_unsound(stage1, method, stage1.selection, scores_n)
         if np.isin(np.concatenate(unsound), kept_ids).any():
-            notes["label_note"] = describe_unsound(stage1, *unsound, kept_ids, ratio, method)
+            notes["label_note"] = "; ".join(describe_unsound(stage1, *unsound, kept_ids, ratio, method))
     tie_note = describe_ties(stage1, method, stage1.selection, scores_n, torch.from_numpy(kept_ids))
     if tie_note and ratio != AUTO:
         notes["tie_note"] = tie_note

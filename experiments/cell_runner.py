@@ -43,8 +43,10 @@ def try_cells(cells: Sequence[Cell], run_cell: RunCell) -> tuple[dict[str, Any],
     config = cells[0].config
     results: dict[str, Any] = {}
     failed: dict[str, str] = {}
-    with bar(len(cells), "grid", "run", config.quiet) as ticks:
-        if cluster := where(config.cluster, config.cluster_options):
+    cluster = where(config.cluster, config.cluster_options)
+    is_single = len(cells) == 1 and not cluster  # its own bars say all
+    with bar(len(cells), "all runs", "run", config.quiet or is_single) as ticks:
+        if cluster:
             from decentralized.training.remote.cluster import texts
 
             tasks = [json.dumps(_elsewhere(cell)) for cell in cells]
@@ -62,7 +64,7 @@ def try_cells(cells: Sequence[Cell], run_cell: RunCell) -> tuple[dict[str, Any],
                 ticks.update(1)
             return results, failed
         for k, cell in enumerate(cells):
-            with within(f"run {k + 1} of {len(cells)}: {cell.name}"):
+            with contextlib.nullcontext() if is_single else within(name_progress(cells, k)):
                 try:
                     remember_flags(type(cell.config), read_flags(type(cell.config), cell.words, ""))
                     with refuse_without_memory():
@@ -71,6 +73,15 @@ def try_cells(cells: Sequence[Cell], run_cell: RunCell) -> tuple[dict[str, Any],
                     failed[cell.name] = str(error)
             ticks.update(1)
     return results, failed
+
+
+def name_progress(cells: Sequence[Cell], k: int) -> str:
+    """Return which cell is running, such as "run 3 of 10 (mode ring, seed 2)"."""
+    settings = dict(cells[k].settings)
+    if len({cell.config.seed for cell in cells}) > 1:
+        settings["seed"] = str(cells[k].config.seed)
+    values = ", ".join(f"{name} {value}" for name, value in settings.items())
+    return f"run {k + 1} of {len(cells)} ({values})"
 
 
 def _elsewhere(cell: Cell) -> dict[str, Any]:

@@ -152,7 +152,7 @@ def describe_verdict(check: SampleRecord) -> str:
     if can_refit(check.run.job):
         unchecked = int((~find_checked(check.run.job, check.run.job.train_ids)).sum())
         share = estimate / max(1, unchecked)
-        return f"about {estimate:,.0f} of {unchecked:,} unchecked labels are wrong ({100 * share:.1f} %)"
+        return f"about {estimate:,.0f} of {unchecked:,} untrusted labels are wrong ({100 * share:.1f} %)"
     if has_wrong_labels(check):
         of_parts = round_to_total(np.bincount(check.part_m, found.expected_m))
         shares = ", ".join(f"{count:,.0f} in {part}" for part, count in zip(PARTS, of_parts, strict=True))
@@ -177,46 +177,86 @@ def describe_verdict(check: SampleRecord) -> str:
 
 def describe_counts(record: SampleRecord, methods: Sequence[str]) -> list[str]:
     """Return how many labels are called wrong, and how many samples harm by each method. The CSV files mark these."""
-    lines = []
-    if record.has_check:
-        wrong, trained = int(record.judgement.is_wrong_m.sum()), int(record.is_wrong_n.sum())
-        in_training = "" if wrong == trained else f" ({trained:,} in training)"
-        check = "judge" if record.judge else "label check"
-        lines.append(f"the {check} calls {count_noun(wrong, 'label')} wrong{in_training}")
+    lines = [describe_wrong_count(record)] if record.has_check else []
     for method in methods:
         is_harmful_n = record.harm[method].is_harmful_m
         if not is_harmful_n.any():  # perhaps the test could not be made
             lines.append(f"no sample counts as harmful by {spell_method(method)}")
             continue
-        samples = count_noun(int(is_harmful_n.sum()), "harmful sample")
-        if method == "if" or has_own_test(method):
-            line = f"{spell_method(method)} finds {samples}"
-        else:
-            line = f"IF counts {samples}, chosen by {spell_method(method)}"
-        if record.has_check:
-            line += f" ({(is_harmful_n & record.is_wrong_n).sum():,} both harmful and wrong)"
+        line = describe_harmful_count(record, method)
+        if not finds_harm_itself(method):
+            samples = count_noun(int(is_harmful_n.sum()), "lowest-scored sample")
+            line = f"with {spell_method(method)}, harm is ascribed to the {samples}, as many as IF finds harmful"
+        if both := count_harmful_and_wrong(record, method):
+            line += f" ({both:,} both harmful and wrong)"
         lines.append(line)
     return lines
 
 
+def describe_wrong_count(record: SampleRecord) -> str:
+    """Return how many labels the check calls wrong."""
+    wrong, trained = int(record.judgement.is_wrong_m.sum()), int(record.is_wrong_n.sum())
+    check = "pretrained judge" if record.judge else "label check"
+    if not wrong:
+        return f"the {check} finds no wrong label, but it can miss systematic label noise"
+    in_training = "" if wrong == trained else f" ({trained:,} in training)"
+    return f"the {check} finds {count_noun(wrong, 'probably wrong label')}{in_training}"
+
+
+def finds_harm_itself(method: str) -> bool:
+    """Return whether a method decides how many samples harm. For all others, IF does."""
+    return method == "if" or has_own_test(method)
+
+
+def describe_harmful_count(record: SampleRecord, method: str) -> str:
+    """Return how many samples harm, under the name of the method that has decided their number."""
+    finder = spell_method(method) if finds_harm_itself(method) else "IF"
+    samples = count_noun(int(record.harm[method].is_harmful_m.sum()), "harmful sample")
+    return f"{finder} finds {samples}, estimated to raise the validation loss"
+
+
+def count_harmful_and_wrong(record: SampleRecord, method: str) -> int:
+    """Return how many of a method's harmful samples have a label that the check calls wrong."""
+    return int((record.harm[method].is_harmful_m & record.is_wrong_n).sum()) if record.has_check else 0
+
+
 def describe_removal(
     record: SampleRecord,
-    methods: Sequence[str],
+    method: str | None,
     unsound_ids: np.ndarray,
     kept_ids: np.ndarray,
     share: Share,
     explain_staying: Callable[[], str],
-) -> str:
-    """Return those counts, and how many of these samples a pruning keeps. ``explain_staying`` says why a share does."""
-    line = "; ".join(describe_counts(record, methods))
-    if excused := len(np.setdiff1d(np.flatnonzero(record.is_wrong_n), unsound_ids)):
-        line += f"; {count_noun(excused, 'wrong label')} may stay, being helpful or without weight"
+) -> list[str]:
+    """Return lines on what was found, and on how much of it a pruning removes. ``method``: the one by which samples
+    harm, if any do. ``explain_staying`` says why a share keeps some.
+
+    A line names the method only if its numbers depend on it. So a command with several methods can say the rest once.
+    """
+    lines = [describe_wrong_count(record)] if record.has_check else []
+    if method:
+        lines.append(describe_harmful_count(record, method))
+    if method and not finds_harm_itself(method):
+        lines.append("with other scores than IF's, equally many samples count as harmful: those that score lowest")
+
     staying = int(np.isin(unsound_ids, kept_ids).sum())
-    if not staying:
-        pruning = "the pruning" if share == AUTO else f"the pruning to {format_share(share)}"
-        return f"{line}; {pruning} removes {'the other' if excused else 'these'} training samples"
-    reason = "no class or worker may be emptied" if share == AUTO else explain_staying()
-    return f"{line}; the pruning keeps {staying:,} of {'the others' if excused else 'them'}, because {reason}"
+    has_both_kinds = bool(method and record.is_wrong_n.any())
+    pruning = f"pruning by {spell_method(method)}" if method and (has_both_kinds or staying) else "the pruning"
+    if share != AUTO:
+        pruning += f" to {format_share(share)}"
+    samples = count_noun(len(unsound_ids), "training sample")
+    if method and has_both_kinds:
+        samples += f" found harmful or wrong ({count_harmful_and_wrong(record, method):,} are both)"
+    else:
+        samples += " found harmful" if method else " with a wrong label"
+    if staying:
+        reason = "no class or worker may be emptied" if share == AUTO else explain_staying()
+        line = f"{pruning} keeps {staying:,} of the {samples}, because {reason}"
+    else:
+        line = f"{pruning} {'removes' if share == AUTO else 'first removes'} the {samples}"
+    if excused := len(np.setdiff1d(np.flatnonzero(record.is_wrong_n), unsound_ids)):
+        line += f"; {count_noun(excused, 'wrong label')} may stay, for lowering the validation loss or having no weight"
+    return [*lines, line]
 
 
 def describe_rules(record: SampleRecord) -> str:
@@ -256,7 +296,7 @@ def describe_wrong_counts(counts: WrongCounts) -> str:
 
     return (
         f"wrong labels: {format_share(counts.before)} before correcting, {format_share(counts.after)} after (95 % "
-        f"intervals from {counts.samples:,} checked samples)"
+        f"intervals from {counts.samples:,} trusted samples)"
     )
 
 
@@ -268,8 +308,8 @@ def describe_spared(job: Job) -> str:
     names = [job.dataset.task.names[c] for c in sorted(set(labels))]
     noun = "class" if len(names) == 1 else "classes"
     return (
-        f"the checked validation samples lack the {noun} {listed(names, most=10)}, so the check leaves "
-        f"{count_noun(len(labels), 'such label')} unchanged: check more samples"
+        f"the trusted validation samples lack the {noun} {listed(names, most=10)}, so the check leaves "
+        f"{count_noun(len(labels), 'such label')} unchanged: verify more samples"
     )
 
 
@@ -283,7 +323,7 @@ def describe_refuted(record: SampleRecord) -> str:
         return ""
     names = listed([job.dataset.task.names[c] for c in absent], most=10)
     noun = "class" if len(absent) == 1 else "classes"
-    return f"the checked samples refute the {noun} {names}: such labels count as wrong, even if a few are right"
+    return f"the trusted samples refute the {noun} {names}: such labels count as wrong, even if a few are right"
 
 
 def describe_strays(record: SampleRecord) -> str:
@@ -293,7 +333,7 @@ def describe_strays(record: SampleRecord) -> str:
         return ""
     examples = ", ".join(record.run.job.dataset.sources[record.ids_m[place]] for place in strays[:3])
     return (
-        f"about {count_noun(len(strays), 'image')} resemble no checked one and may fit no class, such as {examples}: "
+        f"about {count_noun(len(strays), 'image')} resemble no trusted one and may fit no class, such as {examples}: "
         "to remove one, write yes under leave_out in to_check.csv or in --corrections"
     )
 
@@ -317,10 +357,10 @@ def list_caveats(record: SampleRecord) -> list[str]:
     lines = [] if is_by_team else [describe_spared(record.run.job), describe_refuted(record)]
     lines.append(describe_strays(record))
     if record.judgement.is_weighted:
-        lines.append("the checked samples have other class shares than the training, so the check has weighted them")
+        lines.append("the trusted samples have other class shares than the training, so the check has weighted them")
     if record.are_checks_picked:
         lines.append(
-            "warning: the checked samples seem picked, not drawn at random, so the check learns nothing from them: "
+            "warning: the trusted samples seem picked, not drawn at random, so the check learns nothing from them: "
             f"{USE_PICKED}, as to_check.csv now does"
         )
     if record.judge and record.judge.is_blind:
@@ -356,7 +396,7 @@ def list_judge_caveats(record: SampleRecord) -> list[str]:
             "this older format: train a new run, and check that"
         )
     if not can_refit(job) and not record.are_checks_picked:
-        lines.append("without checked labels, mistakes that many labels share stay hidden: see --checked_labels")
+        lines.append("without trusted labels, mistakes that many labels share stay hidden: see --checked_labels")
     return lines
 
 
@@ -373,14 +413,14 @@ def describe_check(check: SampleRecord) -> list[str]:
     if check.wrong_counts:
         lines.append(describe_wrong_counts(check.wrong_counts))
     elif job.dataset.checks is not None and not can_refit(job) and not check.are_checks_picked:
-        lines.append(f"the check cannot learn from fewer than {FEWEST_TO_REFIT} checked validation samples: check more")
+        lines.append(f"the label check needs {FEWEST_TO_REFIT} trusted validation samples to learn from: verify more")
     if check.judge:
         lines.append(describe_judge(check.judge.name, check.judge.test_accuracy))
     lines += list_caveats(check)
     lines += [describe_batch(batch, task) for batch in found.batches[:MOST_BATCHES]]
     if confused_count := np.count_nonzero(check.confused_class_m >= 0):
         lines.append(
-            f"the column 'predicted' marks the {confused_count:,} samples in doubt; to settle it, check a few labels: "
+            f"the column 'predicted' marks the {confused_count:,} samples in doubt; to settle it, verify a few labels: "
             "docs/manual/wrong-labels.md#cheap-labels-a-few-checked"
         )
     if called and task.kind == "regression" and is_dominated(check):

@@ -39,7 +39,7 @@ OPEN_IN_PRUNING = (
     "the sum of your samples' scores and its variance, which tell whether your data harm the others",
     "from the first owner, the eigenvectors of a total that all know",
 )
-FOR_VERDICT = "whether your checked samples seem picked; your test samples and hits by class, and your AUROC"
+FOR_VERDICT = "whether your trusted samples seem picked; your test samples and hits by class, and your AUROC"
 MASKED_IN_PRUNING = (
     "the two factors and the diagonal of the last layer's curvature, on your training samples",
     "that layer's gradient on your validation samples, and on each of five to ten folds of them, for the loss and "
@@ -58,7 +58,7 @@ RISK_OF_PRUNING = (
 IN_CORRECTING = (
     "to all owners: your flags, whether you gave validation samples and have scores, and how many samples you keep, "
     "which under 'drop' tells how many of your labels seem wrong",
-    "masked: how many labels you correct, and how many of your test labels are unchecked; hits and losses of the "
+    "masked: how many labels you correct, and how many of your test labels are untrusted; hits and losses of the "
     "models on your test samples; without a judge, how many validation samples of each class you have, and how many of "
     f"them the model recognizes; {FOR_VERDICT}",
     "your corrections enter the new model, so comparing it with stage 1 or with the control on all samples can reveal "
@@ -333,7 +333,7 @@ def describe_agreement(job: TeamJob, team: Team, traffic: Traffic) -> list[str]:
         f"agreed    training samples: {sizes}",
         f"labels    {TASKS[task.kind]}: {listed([show_text(name) for name in task.names], most=12)}",
         training_line,
-        *(line for line in step_lines if line.startswith("skew")),
+        *(line for line in step_lines if line.startswith("non-IID")),
         model_line,
         traffic_line,
         *describe_dominance(job, team),

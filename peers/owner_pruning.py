@@ -291,7 +291,7 @@ def count_labels(job: TeamJob, selection: Selection, pool: LinkedPool) -> tuple[
         tests = sum(outline.test for outline in job.outlines.values())
         whose = ", among them all of yours" if own_unchecked and unchecked < tests else ""
         lines.append(
-            f"{unchecked:,} of the team's {tests:,} test labels are unchecked{whose}: their mistakes lower all "
+            f"{unchecked:,} of the team's {tests:,} test labels are untrusted{whose}: their mistakes lower all "
             "accuracies, and can hide a gain (see --checked_labels of 'train')"
         )
     return corrected, lines
@@ -318,7 +318,7 @@ def list_caveats(owner: OwnerRun, validation: Validation) -> list[str]:
         lines.append(f"no sample was tested: {describe_shortage(validation, owner.team.names)}")
     has_drawn_test = any(get_kind(note) == NoteKind.DRAWN_TEST for note in owner.job.own[0].arrays.notes)
     if validation.is_checked and has_drawn_test:
-        lines.append("your test samples are drawn from the unchecked labels, whose mistakes can hide a gain")
+        lines.append("your test samples are drawn from the untrusted labels, whose mistakes can hide a gain")
     return lines
 
 

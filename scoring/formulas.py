@@ -29,6 +29,11 @@ FARTHEST_PUBLISHED = 16
 # 0.06. Beyond, neither formula was reliable, and the centred one pruned better.
 FARTHEST_WITH_ADAM = 0.1
 
+MEANING_OF_CENTRED = (
+    "centred: our variant, which uses only late models and subtracts part of the training gradient from the "
+    "validation gradient"
+)
+
 # Why scores may not predict retraining:
 LONG_TRAINING = "dice and delete suit only shorter trainings; use cascade or kfac"
 CENTRED_AND_LONG = "neither formula predicts so long a training; use cascade or kfac"
@@ -90,15 +95,15 @@ def announce_formula(config: PruningConfig, method: str) -> None:
     if not has_two_formulas(method):
         return
     name = spell_method(method)
-    line = f"{name} uses the published formula"
+    lines = [f"{name} uses the published formula; --score_formula changes it"]
     if is_centred(config, method):
-        line = f"{name} uses the centred formula"
+        lines = [f"{name} uses the centred formula; --score_formula published follows the paper", MEANING_OF_CENTRED]
         if not is_short(config):
-            line += ", which finds wrong labels but predicts retraining badly"
+            lines[-1] += "; it finds wrong labels, but predicts retraining badly"
         elif not config.audit:  # which measures it
             warnings.warn(f"{describe_doubt([name], CENTRED_AND_SHORT)} (docs/manual/influence.md)", stacklevel=3)
-    if not config.quiet:
-        say_once(f"{line}; --score_formula changes it")
+    for line in [] if config.quiet else lines:
+        say_once(line)
 
 
 def describe_doubt(names: Sequence[str], reason: str) -> str:

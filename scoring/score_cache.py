@@ -28,6 +28,7 @@ from decentralized.scoring.method_limits import check_classes, check_method, sel
 from decentralized.scoring.recorded_run import RecordedRun
 from decentralized.storage.folder_reader import RunFolder
 from decentralized.storage.formats import NewerFormat
+from decentralized.storage.pruning_sentences import spell_method
 from decentralized.storage.run_files import write_sources
 from decentralized.storage.score_files import describe_weights, import_zarr, read_scores, write_scores
 from decentralized.storage.stopwatch import CHOOSING, count_time
@@ -38,7 +39,7 @@ from decentralized.utils.digest import digest_json, digest_tensors
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.progress import bar
 from decentralized.utils.random import permutations, uniform
-from decentralized.utils.registry import BASELINES, INFLUENCE, get_selection_entry, is_baseline, is_of_user
+from decentralized.utils.registry import BASELINES, INFLUENCE, RANDOM_SCORES, get_selection_entry, is_baseline, is_of_user
 
 HARM_FOLDS = 50  # each costs a product with every sample's gradient
 
@@ -82,14 +83,15 @@ def load_scores(stage1: ScoredRun, method: str, fold: tuple[int, int] | None = N
     check_classes(config, method)
     scoring_needs.check_scoring_memory(config, stage1.job, method)
     name = stage1.label(method)
-    label = name if fold is None else f"{name}, fold {fold[0] + 1} of {fold[1]}"
+    label = spell_method(name) if fold is None else f"{spell_method(name)}, fold {fold[0] + 1} of {fold[1]}"
     val_ids = run.val_ids if fold is None else select_fold(run, *fold)
     options = select_options(config, method)
     digest = digest_json([settings, run.job.execution.to_json()])[:12]
     unfinished = Unfinished(RunFolder(stage1.folder).influence_path / f"{name}-{digest}.unfinished")
     if is_renewed:
         unfinished.remove()
-    with bar(load_method(method).ticks(run, options), f"scoring with {label}", "step", config.quiet) as ticks:
+    is_quiet = config.quiet or method in ("random", RANDOM_SCORES)  # which take no time
+    with bar(load_method(method).ticks(run, options), f"scoring with {label}", "step", is_quiet) as ticks:
         with run.judged_by(val_ids, unfinished=unfinished):
             scores_n = score_samples(method, run, options, ticks.update)
         run.finish_replay()
@@ -115,7 +117,7 @@ def load_fold_influences(stage1: ScoredRun, method: str) -> Tensor:
         scoring_needs.check_scoring_memory(config, stage1.job, method)
         options = select_options(config)
         folds = draw_harm_folds(run.val_ids, config.seed)
-        with bar(scorer.ticks(run, options), f"scoring with {method}", "step", config.quiet) as ticks:
+        with bar(scorer.ticks(run, options), f"scoring with {spell_method(method)}", "step", config.quiet) as ticks:
             scores_n, influences_Gn = scorer.score_folds(run, options, ticks.update, folds)
         run.release()
         if torch.equal(run.val_ids, stage1.job.val_ids):

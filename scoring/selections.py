@@ -5,7 +5,7 @@ from __future__ import annotations
 import inspect
 
 from decentralized.data.tasks.task import Task
-from decentralized.storage.pruning_sentences import UNSCORED, format_share
+from decentralized.storage.pruning_sentences import UNSCORED, describe_kept, format_share
 from decentralized.training.core.data_split import load_data
 from decentralized.training.core.new_labels import KINDS
 from decentralized.training.core.prepared_job import Job
@@ -27,6 +27,7 @@ from decentralized.utils.registry import (
 from decentralized.utils.user_code import short
 
 CLASSES = "one class per sample"
+MEANING_OF_AUTO = "removes the harmful samples and the wrong labels, and keeps all others"
 
 
 def choose_selection(config: PruningConfig, job: Job, ratio: Share, asked: str | None) -> str:
@@ -68,18 +69,26 @@ def announce_selections(config: PruningConfig, job: Job) -> None:
     ratios: set[Share] = set()
     if config.prunes_by not in (None, *UNSCORED):
         ratios |= set(config.choose_ratio or [config.train_ratio])
-    shares: dict[str, list[str]] = {}
+    shares: dict[str, list[Share]] = {}
     for ratio in sorted(ratios - {1}, key=str, reverse=True):
-        shares.setdefault(choose_selection(config, job, ratio, config.selection), []).append(format_share(ratio))
+        shares.setdefault(choose_selection(config, job, ratio, config.selection), []).append(ratio)
     has_own_scores = is_of_user(INFLUENCE, config.prunes_by or "noprune")
-    for selection, texts in shares.items():
+    for selection, own_shares in shares.items():
         entry = get_selection_entry(selection)
-        if is_own_selection(selection) or entry.has_harm_test:  # which says what it finds
+        if is_own_selection(selection):
             continue
         if not config.quiet:
-            say_once(f"selection {selection} ({', '.join(texts)} kept): {entry.meaning}")
-        if has_own_scores and not entry.is_ranking:
+            say_once(describe_selection(selection, own_shares))
+        if has_own_scores and not entry.is_ranking and not entry.has_harm_test:
             say_once(f"selection {selection} ignores the sign of your scores: to keep the highest, use --selection top")
+
+
+def describe_selection(selection: str, shares: list[Share]) -> str:
+    """Return what a selection does for these shares."""
+    if shares == [AUTO]:
+        return f"selection {selection} ({describe_kept(AUTO)}): {MEANING_OF_AUTO}"
+    kept = ", ".join(map(format_share, shares))
+    return f"selection {selection} ({kept} kept): {get_selection_entry(selection).meaning}"
 
 
 def label_selection(selection: str) -> str:

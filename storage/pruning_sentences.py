@@ -25,15 +25,16 @@ from decentralized.utils.wording import count_noun
 DROP_WORKERS = "drop_workers"
 CLEANINGS = {  # the values of --wrong_labels, and --drop_workers
     "drop": "dropping wrong labels",
-    "relabel": "replacing wrong labels",
+    "relabel": "relabelling",
     DROP_WORKERS: "dropping workers",
 }
 EQUAL_STEPS = "all samples for as many steps"
 REFITS = {
-    "alone": "a new last layer on the checked samples alone",
+    "alone": "a new last layer on the trusted samples alone",
     "stage1": "stage 1, refitted",
     "stage2": "stage 2, refitted",
 }
+MEANING_OF_REFIT = "refitted: the last layer was trained again on the trusted validation samples"
 MOST_LOSERS = 2  # classes, and workers, that a verdict names
 MOST_MISSED = 5  # classes that it names as never right
 SHORT_METHODS = {
@@ -49,7 +50,7 @@ SHORT_METHODS = {
     "noprune": "unchanged data",
     "drop": "wrong labels dropped",
     "relabel": "wrong labels replaced",
-    DROP_WORKERS: "remaining workers",
+    DROP_WORKERS: "workers dropped",
 }
 UNSCORED = ("random", "noprune", *CLEANINGS)  # prunings in which no score has a say
 KEEPING_ALL = ("noprune", "relabel")  # these remove no sample, whatever share their records have
@@ -62,21 +63,28 @@ CONTINUED = "continued from stage 1"
 STILL_IN_WEIGHTS = (
     "removed samples still act through the weights: this neither deletes data, nor shows that the kept samples suffice"
 )
-LABELS_IN_WEIGHTS = "the former labels still act through the weights"
+LABELS_IN_WEIGHTS = "stage 2 began with the weights of stage 1, which were trained on the uncorrected labels"
 TOO_FEW_SEEDS = "two seeds are too few to tell"
 NO_VERDICT = "no verdict, because the model of stage 1 is no better than guessing"
-PICKED = "no verdict, because the checked samples that validate and test seem picked, not drawn at random"
-USE_PICKED = "mark these rows train in a column split, and also check a random sample"
+PICKED = "no verdict, because the trusted samples that validate and test seem picked, not drawn at random"
+USE_PICKED = "mark these rows train in a column split, and also verify a random sample"
 FURTHER_STEPS = "the further steps alone may explain a gain: remove --no-control to measure that"
 ONLY_CONTINUED = "nothing was removed, so no difference is due to the pruning"
 NOTHING_REMOVED = "no sample is measurably harmful or called wrong, so nothing was removed or trained again"
 LOSS = Metric("loss", higher_is_better=False)
 NO_CHECK = "the samples were chosen without the label check"
-REWEIGHTED = "unlike in stage 1, workers are weighted by their samples: --worker_weights samples makes both alike"
+REWEIGHTED = (
+    "the retraining weights each worker by its number of samples, whereas the first training weighted all workers "
+    "equally (--worker_weights samples weights both alike)"
+)
 COVER, INFLUENTIAL = "cover", "influential"  # the rules of triage, as records name them
 OF_TRIAGE = {
-    COVER: "a cover: samples that represent each class, weighted by their scores",
-    INFLUENTIAL: "the most influential samples of each class, and skipped unlearned ones",
+    COVER: "a representative subset of each class, in which samples with large absolute scores count more",
+    INFLUENTIAL: "the most influential samples of each class, and skipped misclassified ones",
+}
+OF_TRIAGE_WITH_RANDOM_SCORES = {
+    COVER: "a representative subset of each class",
+    INFLUENTIAL: "random samples of each class, and skipped misclassified ones",
 }
 SMALL_SHARE = 1 / 3  # up to here, grown samples are worth their cost
 
@@ -140,12 +148,12 @@ def name_change(algorithms: Sequence[str | None]) -> str:
 
 def describe_judge(name: str, accuracy: float) -> str:
     """Return how well a pretrained judge classifies. It may be a better model than any stage."""
-    return f"the judge {name} itself has a test accuracy of {100 * accuracy:.1f} %"
+    return f"{name}, which judges the labels, itself has a test accuracy of {100 * accuracy:.1f} %"
 
 
 def describe_removers(counts: Mapping[str, int]) -> str:
     """Return how many samples went by a pretrained judge, and how many by the scores."""
-    return f"{count_noun(counts['judge'], 'sample')} went by the judge, and {counts['scores']:,} more by the scores"
+    return f"the judge removed {count_noun(counts['judge'], 'sample')}, and the scores {counts['scores']:,} more"
 
 
 def format_share(share: Share) -> str:
@@ -287,7 +295,7 @@ def _describe_refits(record: Mapping[str, Any], metric: Metric, subject: str) ->
     if (lead := record.get("over_equal_steps")) is not None:
         relation = describe_relation(lead, metric)
         lines.append(f"before the refit, {relation} {equal_steps} ({metric.format_change(lead)})")
-    return lines
+    return [*lines, MEANING_OF_REFIT]
 
 
 def _describe_missing_evidence(record: Mapping[str, Any]) -> list[str]:
@@ -297,12 +305,13 @@ def _describe_missing_evidence(record: Mapping[str, Any]) -> list[str]:
     return lines
 
 
-def describe_triage(shares_of_rule: Mapping[str, Sequence[float]] | None) -> list[str]:
+def describe_triage(shares_of_rule: Mapping[str, Sequence[float]] | None, method: str = "") -> list[str]:
     """Return a line for each rule by which triage has chosen. Of several, each names its shares."""
+    kept = OF_TRIAGE_WITH_RANDOM_SCORES if method == RANDOM_SCORES else OF_TRIAGE
     lines = []
     for rule, shares in (shares_of_rule or {}).items():
         where = f" at {', '.join(map(format_share, shares))}" if len(shares_of_rule or ()) > 1 else ""
-        lines.append(f"triage{where} kept {OF_TRIAGE.get(rule, rule)}")
+        lines.append(f"triage{where} kept {kept.get(rule, rule)}")
     return lines
 
 
@@ -319,10 +328,10 @@ def _list_caveats(record: Mapping[str, Any]) -> list[str]:
         caveats.append(STILL_ACTING)
     if record.get("removed_by"):
         caveats.append(describe_removers(record["removed_by"]))
-    caveats += describe_triage(record.get("triage"))
+    caveats += describe_triage(record.get("triage"), record["algorithm"])
     caveats += _describe_missing_evidence(record)
     if has_joint_causes(record):
-        caveats.append(f"any gain comes from {name_causes(record['selection'])} together")
+        caveats.append(f"a gain may come from {name_causes(record['selection'])}, and not only from the scores")
     if record.get("is_reweighted"):
         caveats.append(REWEIGHTED)
     if record["algorithm"] != "noprune":
@@ -382,13 +391,13 @@ def describe_causes(selection: str | None) -> str:
     """Return that the scores are not all that tells a pruning from a random one; empty where they are."""
     if selection is None or get_selection_entry(selection).is_ranking:
         return ""
-    return f"a gain over random comes from {name_causes(selection)} together; an experiment also tries random scores"
+    return f"a gain over random may also come from {name_causes(selection)}; an experiment also tries random scores"
 
 
 def name_causes(selection: str) -> str:
-    """Return all that decides which samples a selection keeps."""
+    """Return what decides which samples a selection keeps, apart from the scores."""
     has_check = get_selection_entry(selection).has_label_check
-    return "scores, selection and label check" if has_check else "scores and selection"
+    return "the selection rule or the label check" if has_check else "the selection rule"
 
 
 def has_joint_causes(record: Mapping[str, Any]) -> bool:
@@ -571,7 +580,7 @@ def _tabulate_stages(record: Mapping[str, Any], metric: Metric) -> list[list[str
 
 
 def _name_share(record: Mapping[str, Any]) -> str:
-    return AUTO if record.get("is_auto") else format_share(record["ratio"])
+    return describe_kept(AUTO if record.get("is_auto") else record["ratio"])
 
 
 def list_sweep_notes(record: Mapping[str, Any]) -> list[str]:

@@ -20,8 +20,8 @@ BETTER, WORSE, NO_DIFFERENCE = "better than", "worse than", "not significantly d
 COMMON = 0.6  # share of the test samples from which a class may drown out the others
 FAR_APART = 0.05  # accuracies of the best and the worst worker, from which other settings are suggested
 DRAWING = "drawing the plots and the report (--no-plots skips this)"
+FIRST_TRAINING = "train on all samples (stage 1)"
 LONGEST_NAME = 36  # letters of an owner's name that are printed
-
 
 
 def format_value(metric: Metric, value: float | None, deviation: float | None) -> str:
@@ -136,9 +136,9 @@ def describe_length(result: Result) -> str:
 
 def describe_trainings(trainings: Sequence[str], seeds: int, is_resumed: bool) -> str:
     """Return the line that announces the trainings of a command; empty where there are none."""
-    heading = f"trainings for each of {seeds} seeds" if seeds > 1 else "trainings"
+    heading = f"plan for each of {seeds} seeds" if seeds > 1 else "plan"
     if is_resumed:
-        heading += ", unless finished"
+        heading += ", skipping what is finished"
     return f"{heading}: {'; '.join(trainings)}" if trainings else ""
 
 

@@ -24,6 +24,7 @@ CHOOSING = "choosing"
 CONTROLS = "controls"
 AUDITING = "auditing"
 PARTS = (TRAINING, CHOOSING, CONTROLS, AUDITING)
+SPELLED = {CHOOSING: "choosing samples"}
 WHOLE = "whole"
 
 Times = Mapping[str, float]  # seconds of the WHOLE command, and of its PARTS
@@ -122,7 +123,7 @@ def describe_shares(times: Sequence[Times]) -> str:
     percents = {part: round(100 * sums[part] / sums[WHOLE]) for part in PARTS if part in sums}
     if percents:
         percents["loading, drawing and the rest"] = max(0, 100 - sum(percents.values()))
-    return "; ".join(f"{part} {percent} %" for part, percent in percents.items())
+    return "; ".join(f"{SPELLED.get(part, part)} {percent} %" for part, percent in percents.items())
 
 
 def format_seconds(seconds: float) -> str:

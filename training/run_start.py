@@ -34,7 +34,7 @@ from decentralized.utils.config.origins import find_end_of_seeds, find_origins
 from decentralized.utils.config.skew_flags import is_used
 from decentralized.utils.process.progress import say_changes, say_once
 from decentralized.utils.registry import NETWORKS, is_of_user, is_published_data
-from decentralized.utils.wording import count_noun
+from decentralized.utils.wording import count_noun, spell_list
 from decentralized.workers.robust import exposed
 
 LONGEST_TEXT = 200  # letters of each sample that a run records
@@ -182,7 +182,7 @@ def describe_job(job: Job, rounds: int) -> list[str]:
     if load_protocol(job.config).has_steps:
         lines.append(f"steps     {describe_steps(job.config)}")
     if remedies := list_remedies(job):
-        lines.append(f"skew      {' '.join(remedies)}")
+        lines.append(f"non-IID   countered by {spell_list(remedies)}")
     return [*lines, f"model     {describe_model(job)}"]
 
 
@@ -193,14 +193,14 @@ def describe_steps(config: Config) -> str:
 
 
 def list_remedies(job: Job) -> list[str]:
-    """Return the flags of those remedies for skew that act on this training."""
+    """Return those remedies for skew that act on this training, each with its flag."""
     remedies = []
     if is_used(job.config, "batches") and job.batches.ragged and WITHOUT_SERVER.counts(job.config):
-        remedies.append("--batches proportional")
+        remedies.append("batch sizes in proportion to the shards (--batches proportional)")
     if job.engine.sharing is not None:
-        remedies.append("--batch_norm shared")
+        remedies.append("shared BatchNorm statistics (--batch_norm shared)")
     if job.class_counts_C is not None:
-        remedies.append(f"--logit_adjustment {job.config.logit_adjustment:g}")
+        remedies.append(f"logit adjustment (--logit_adjustment {job.config.logit_adjustment:g})")
     return remedies
 
 
@@ -237,7 +237,7 @@ def describe_workers(job: Job) -> str:
     if job.config.num_workers > 1:
         line += " each"
     if len(set(job.worker_weights_N)) > 1:
-        line += "; all samples have the same weight (--worker_weights equal gives all workers the same weight)"
+        line += "; a worker's loss is weighted by its number of samples (--worker_weights samples)"
     return line
 
 

@@ -108,9 +108,9 @@ class SampleFlags:
         "the corrections.csv that you saved from the report, or a run's label_check.csv", metavar="FILE", marks="file",
     )
     checked_labels: str | None = flag(
-        None, help="a few labels that you have checked. Give a column that is otherwise empty, or a CSV file with "
+        None, help="trusted labels for a few samples. Give a column that is otherwise empty, or a CSV file with "
         "the columns source and checked, such as a run's to_check.csv. These samples become the validation and the "
-        "test set, and correct the other labels. 'val' says that your own validation and test sets are checked",
+        "test set, and correct the other labels. 'val' says that your own validation and test sets are trusted",
         metavar="COLUMN|FILE|val", marks="file",
     )
 

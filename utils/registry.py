@@ -266,8 +266,8 @@ class Selection(NamedTuple):
 SELECTION_RULES: dict[str, Any] = {  # a Selection, or a user's function (samples, count) -> ids
     "triage": Selection(
         "decentralized.pruning.rules.triage:keep_by_triage",
-        "harmful samples go first, then wrong labels, then the least influential samples, or of small data the "
-        "redundant ones",
+        "removes harmful samples first, then wrong labels, then samples with scores near zero (in small data sets, "
+        "redundant samples)",
         needs_classes=True, has_global_scope=True, has_label_check=True, has_harm_test=True, ignores_sign=True,
     ),
     "cover": Selection(

@@ -20,8 +20,12 @@ from decentralized.visualization.paper_table import UNKNOWN, write_latex_table
 from decentralized.visualization.reading.run_names import phrase_flags
 from decentralized.visualization.spreadsheet import write_table
 
-FLIPPED = "flipped labels that each training keeps, in the mean over the seeds"
-KEPT = "samples that each training keeps, in the mean over the seeds"
+FLIPPED = "flipped labels left in the training data"
+KEPT = "share of the training samples kept"
+CONTROLS = {
+    RANDOM: "'random' keeps as many samples, drawn at random",
+    RANDOM_SCORES: "'random scores' is the same selection, with random numbers as scores",
+}
 
 
 def format_table(settings: Sequence[Setting], experiment: Experiment) -> str:
@@ -64,9 +68,9 @@ def describe_statistics(settings: Sequence[Setting]) -> list[str]:
     notes = []
     headings = [name_heading(settings, label) for label in list_columns(settings)]
     if any(heading.endswith("(magnitude*)") for heading in headings):
-        notes.append("* magnitude: in some or all seeds, the negated scores would keep the same samples")
+        notes.append("* magnitude: in some or all seeds, only the absolute scores mattered, not their signs")
     if any(heading.endswith("(magnitude)") for heading in headings):
-        notes.append("magnitude: the negated scores would keep the same samples")
+        notes.append("magnitude: only the absolute scores mattered, not their signs")
     ranked = {
         entry.method
         for setting in settings
@@ -84,10 +88,11 @@ def describe_statistics(settings: Sequence[Setting]) -> list[str]:
 def tabulate_counts(settings: Sequence[Setting]) -> dict[str, list[list[str]]]:
     """Return the further tables that apply, by their captions."""
     tables = {}
+    scope = ", mean of the seeds" if any(setting.seeds > 1 for setting in settings) else ""
     if automatic := [setting for setting in settings if setting.share == AUTO]:
-        tables[KEPT] = tabulate_entries(automatic, lambda _, entry: f"{100 * entry.share:.1f} %")
+        tables[KEPT + scope] = tabulate_entries(automatic, lambda _, entry: f"{100 * entry.share:.1f} %")
     if flipped := tabulate_flipped(settings):
-        tables[FLIPPED] = flipped
+        tables[FLIPPED + scope] = flipped
     return tables
 
 
@@ -149,12 +154,13 @@ def describe_unequal_trainings(settings: Sequence[Setting]) -> list[str]:
 def list_table_notes(settings: Sequence[Setting], experiment: Experiment) -> list[str]:
     """Return what the marks mean, what the selection gains, and which rows cannot be judged."""
     seeds = max(setting.seeds for setting in settings)
-    notes = [*explain_marks(settings), *describe_statistics(settings), *describe_unequal_trainings(settings)]
+    notes = [*explain_controls(settings), *explain_marks(settings)]
+    notes += [*describe_statistics(settings), *describe_unequal_trainings(settings)]
     for metric in dict.fromkeys(setting.metric for setting in settings):
         notes += filter(None, [describe_detectable(settings, metric), describe_rule_gains(settings, metric)])
     for setting in settings:
         if setting.is_guessing:
-            notes.append(f"{setting.name}: no verdict, because a model of stage 1 is no better than guessing")
+            notes.append(f"{setting.name}: no verdict, because a model on all samples is no better than guessing")
         if setting.has_picked_checks:
             notes.append(f"{setting.name}: {pruning_sentences.PICKED}")
         if setting.seeds < seeds:
@@ -173,7 +179,7 @@ def list_table_notes(settings: Sequence[Setting], experiment: Experiment) -> lis
     for name, counts in removers.items():
         notes.append(f"in one run of {name}, {pruning_sentences.describe_removers(counts)}")
     shares_of_rule: dict[str, list[float]] = {}
-    for stage in stages:
+    for stage in [stage for stage in stages if stage.get("method") != RANDOM_SCORES]:
         for rule, shares in (stage.get("triage") or {}).items():
             shares_of_rule[rule] = sorted({*shares_of_rule.get(rule, ()), *shares})
     notes += pruning_sentences.describe_triage(shares_of_rule)
@@ -189,10 +195,12 @@ def list_table_notes(settings: Sequence[Setting], experiment: Experiment) -> lis
         finding, *advice = unharmed[0]
         notes += [f"in {count_noun(len(unharmed), 'pruning')}, {finding}", *advice]
     if reweighted := sum(bool(stage.get("is_reweighted")) for stage in stages):
-        notes.append(f"in {count_noun(reweighted, 'pruning')}, {pruning_sentences.REWEIGHTED}")
+        is_everywhere = reweighted == sum(bool(stage.get("method")) for stage in stages)
+        where = "" if is_everywhere else f"in {count_noun(reweighted, 'pruning')}, "
+        notes.append(where + pruning_sentences.REWEIGHTED)
     folders = [[stage["folder"] for stage in run["stages"]] for run in experiment["runs"]]
     if unchanged := sum(others.count(first) for first, *others in folders):
-        notes.append(f"in {count_noun(unchanged, 'pruning')} nothing was removed, so stage 1 stands for stage 2")
+        notes.append(f"in {count_noun(unchanged, 'pruning')} nothing was removed, so the model on all samples is shown")
     fallbacks = Counter(stage["name"] for stage in stages if stage.get("fallbacks"))
     if fallbacks:
         prunings = ", ".join(f"{count_noun(count, 'run')} of {name}" for name, count in fallbacks.items())
@@ -200,6 +208,13 @@ def list_table_notes(settings: Sequence[Setting], experiment: Experiment) -> lis
     if experiment["failed"]:
         notes.append(f"failed and left out: {', '.join(experiment['failed'])}")
     return notes
+
+
+def explain_controls(settings: Sequence[Setting]) -> list[str]:
+    """Return what the columns of the controls are."""
+    methods = {entry.method for setting in settings for entry in setting.entries.values()}
+    meanings = [meaning for method, meaning in CONTROLS.items() if method in methods]
+    return [f"controls: {'; '.join(meanings)}"] if meanings else []
 
 
 def explain_marks(settings: Sequence[Setting]) -> list[str]:
@@ -237,7 +252,7 @@ def describe_detectable(settings: Sequence[Setting], metric: Metric) -> str:
     if not sizes:
         return ""
     size = format_gain(metric, float(np.median(sizes))).removeprefix("+")
-    return f"this table can detect a difference of about {size} (median of its comparisons); more seeds lower this"
+    return f"a difference below about {size} may go undetected (median of the comparisons); more seeds lower this"
 
 
 def describe_rule_gains(settings: Sequence[Setting], metric: Metric) -> str:
@@ -255,8 +270,8 @@ def describe_rule_gains(settings: Sequence[Setting], metric: Metric) -> str:
     for selection, values in gains.items():
         has_check = get_selection_entry(selection).has_label_check and selection not in unchecked
         rule = f"{selection} with its label check" if has_check else selection
-        parts.append(f"{rule} {format_gain(metric, float(np.mean(values)))}")
-    return f"gain of the selection itself (random scores minus random): {', '.join(parts)}" if parts else ""
+        parts.append(f"{rule} differs from random pruning by {format_gain(metric, float(np.mean(values)))}")
+    return f"with mere random scores, {'; '.join(parts)}" if parts else ""
 
 
 def format_gain(metric: Metric, gain: float) -> str:

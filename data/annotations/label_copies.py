@@ -161,7 +161,7 @@ def _spell_labels(column: pd.Series, options: ReadOptions) -> np.ndarray:
 def suggest_checked_labels(names: Sequence[str]) -> list[str]:
     """Return a note on columns that seem to hold checked labels, for a run without that flag."""
     return [
-        f"the column {name!r} has classes in some rows, and is not used as a label: if these are checked labels, add "
+        f"the column {name!r} has classes in some rows, and is not used as a label: if these are trusted labels, add "
         f"--checked_labels {quote_word(name)}"
         for name in names[:1]
     ]

@@ -35,10 +35,10 @@ def match_checked_cells(
     kept = [row for row in rows if row.checked not in open_cells]
     words = listed(sorted(map(shortened, open_cells)), most=3)
     if not kept:
-        raise UsageError(f"{name_flag('checked_labels')} has no checked label yet, but only {words}: fill some in.")
+        raise UsageError(f"{name_flag('checked_labels')} has no trusted label yet, but only {words}: fill some in.")
     if open_cells:
         notes.append(
-            f"checked cells with {words} count as missing, so their rows are unchecked ({len(rows) - len(kept):,})"
+            f"trusted labels with {words} count as missing, so their rows are untrusted ({len(rows) - len(kept):,})"
         )
     return [replace(row, checked=spellings.get(row.checked, row.checked)) for row in kept], notes
 
@@ -72,7 +72,7 @@ def add_classes(names: Sequence[str], rows: Sequence[CheckedRow]) -> list[str]:
     if 2 * sum(counts[spelling] for spelling in new_names) > len(rows):
         unknown = listed(list(new_names.values()), most=3)
         raise UsageError(
-            f"{name_flag('checked_labels')}: most checked labels, such as {unknown}, are no classes of the data: write "
-            f"the right class of each checked row, from {listed(list(names), most=10)}."
+            f"{name_flag('checked_labels')}: most trusted labels, such as {unknown}, are no classes of the data: write "
+            f"the right class of each trusted row, from {listed(list(names), most=10)}."
         )
     return [*names, *sorted(new_names.values())]

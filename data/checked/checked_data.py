@@ -60,7 +60,7 @@ def apply_checked_rows(data: A, rows: Sequence[CheckedRow]) -> A:
     refuse_picked_rows([cheap_labels[sources[place]] == names[int(labels_s[place])] for place in held_out])
     divided = divide_samples(set_classes(data, names), labels_s, part_s, cheap_labels)
     new_names = [name for name in divided.task.names if name not in data.task.names]
-    notes = [f"only checked samples have the class {listed(new_names, most=5)}; {NO_CLASS}"] if new_names else []
+    notes = [f"only trusted samples have the class {listed(new_names, most=5)}; {NO_CLASS}"] if new_names else []
     if left_out:
         notes.append(f"the sheet leaves out {count_noun(len(left_out), 'sample')}")
     return dataclasses.replace(divided, notes=(*divided.notes, *notes))
@@ -76,7 +76,7 @@ def trust_held_out_sets(data: A, has_true_labels: bool) -> A:
     if (given_s == "").all():
         raise UsageError(
             f"{name_flag('checked_labels')} val needs a validation set of your own, but these data have none: mark the "
-            "checked rows val and test in a column split, or put the files into folders of these names."
+            "trusted rows val and test in a column split, or put the files into folders of these names."
         )
     sources = np.array([*data.sources, *data.test_sources], dtype=object)
     labels_s = torch.cat([data.targets_n, data.test_targets_m])
@@ -95,7 +95,7 @@ def refuse_picked_rows(agreements: Sequence[bool]) -> None:
     """Refuse checked rows that are to judge, if none of their cheap labels is right."""
     if len(agreements) >= FEWEST_PICKED and not any(agreements):
         raise UsageError(
-            f"{name_flag('checked_labels')}: all {len(agreements):,} checked labels differ from the cheap ones, so "
+            f"{name_flag('checked_labels')}: all {len(agreements):,} trusted labels differ from the untrusted ones, so "
             "they are no random sample: also fill in the rows whose label is right."
         )
 
@@ -116,11 +116,11 @@ def match_rows(data: Arrays, rows: Sequence[CheckedRow]) -> dict[int, CheckedRow
             label = shortened(data.task.names[labels_s[place]])
             raise UsageError(
                 f"{row.where}: the label of {shortened(row.source)} is {label} in the data, not "
-                f"{shortened(row.cheap)}: use the data that were checked, and write your label only under checked."
+                f"{shortened(row.cheap)}: use the data that you have verified, and write your label only under checked."
             )
         first = rows_by_place.setdefault(place, row)
         if len({(spell_loosely(one.checked), one.part, one.is_left_out) for one in (first, row)}) > 1:
-            raise UsageError(f"{row.where}: an earlier row checks {shortened(row.source)} differently: remove one.")
+            raise UsageError(f"{row.where}: an earlier row gives {shortened(row.source)} another label: remove one.")
     return rows_by_place
 
 
@@ -137,7 +137,7 @@ def divide_samples(data: A, labels_s: Tensor, asked_s: np.ndarray, cheap_labels:
     if unseen := sorted(set(name_s[is_unseen_s])):
         fact = f"only test samples have the class {listed(unseen, most=5)}"
         if is_unseen_s[part_s == "test"].all():
-            raise UsageError(f"{name_flag('checked_labels')}: {fact}, and they have no other: check more samples.")
+            raise UsageError(f"{name_flag('checked_labels')}: {fact}, and they have no other: verify more samples.")
         part_notes.append(f"{fact}, which no model can learn: the test leaves out these {is_unseen_s.sum():,}")
         part_s[is_unseen_s] = "unused"
         is_kept_C = torch.tensor([name not in unseen for name in data.task.names])
@@ -161,7 +161,7 @@ def divide_samples(data: A, labels_s: Tensor, asked_s: np.ndarray, cheap_labels:
 
 def say_checked_counts(counts: Counter[str]) -> str:
     """Say how many checked samples each part has."""
-    line = f"checked labels: {counts['val']:,} for validation, {counts['test']:,} for testing"
+    line = f"trusted labels: {counts['val']:,} for validation, {counts['test']:,} for testing"
     line += f", {counts['train']:,} for training; the first two parts" if counts["train"] else "; they"
     line += " must be a random sample of the data"
     if counts["val"] < FEW:

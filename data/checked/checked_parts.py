@@ -65,15 +65,15 @@ def assign_parts(asked_s: np.ndarray, group_s: np.ndarray, is_checked_s: np.ndar
 
     notes = []
     if count := (asked_s == "unused").sum():
-        samples = count_noun(count, "unchecked validation or test sample")
+        samples = count_noun(count, "untrusted validation or test sample")
         notes.append(f"{samples} neither train nor judge: check them, or move them to the training data")
     reason = "for sharing a group with a validation or test row"
     if count := (is_leaving_s & ~is_checked_s).sum():
-        notes.append(f"the training loses {count_noun(count, 'unchecked row')} {reason}: check whole groups")
+        notes.append(f"the training loses {count_noun(count, 'untrusted row')} {reason}: verify whole groups")
     if count := (is_leaving_s & is_checked_s).sum():
-        notes.append(f"the training loses {count_noun(count, 'checked row')} {reason}")
+        notes.append(f"the training loses {count_noun(count, 'trusted row')} {reason}")
     if moved_count:
-        notes.append(f"{count_noun(moved_count, 'checked row')} moved between val and test, to keep each group whole")
+        notes.append(f"{count_noun(moved_count, 'trusted row')} moved between val and test, to keep each group whole")
     return part_s, notes
 
 
@@ -82,16 +82,16 @@ def _check_parts(part_s: np.ndarray, has_groups: bool) -> None:
     flag = name_flag("checked_labels")
     if not set(JUDGES) <= set(part_s):
         if np.isin(part_s, JUDGES).sum() > 1 and has_groups:
-            raise UsageError(f"{flag}: too few groups have checked rows to validate and to test: check further groups.")
+            raise UsageError(f"{flag}: too few groups have trusted rows to validate and to test: verify further groups.")
         raise UsageError(
-            f"{flag}: too few checked samples can judge, since those marked train only get their label: mark a random "
+            f"{flag}: too few trusted samples can judge, since those marked train only get their label: mark a random "
             "sample of them val and test in the column split, or leave these cells empty."
         )
     if "train" in part_s:
         return
     if has_groups:
         raise UsageError(
-            f"{flag}: every group has a checked row, so none is left to train on: mark the rows of most groups train "
+            f"{flag}: every group has a trusted row, so none is left to train on: mark the rows of most groups train "
             "in a column split."
         )
-    raise UsageError(f"{flag}: all samples are checked, so none is left to train on: mark some train in split.")
+    raise UsageError(f"{flag}: all samples are trusted, so none is left to train on: mark some train in split.")

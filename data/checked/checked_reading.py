@@ -54,7 +54,7 @@ class CheckedLabels:
             return trust_held_out_sets(data, has_true_labels(config))
         unread = self.table_rows - {*data.sources, *data.test_sources}  # such as an empty text
         dropped = [row.source for row in self.rows if row.source in unread]
-        skipped = say_skipped(dropped, "checked, but no sample", "checked rows that are no samples")
+        skipped = say_skipped(dropped, "trusted, but no sample", "trusted rows that are no samples")
         data = replace(data, skipped=(*data.skipped, *skipped))
         rows = [row for row in (*self.rows, *self.left_out) if row.source not in unread]
         return apply_checked_rows(data, rows)

@@ -60,7 +60,7 @@ def find_checked_column(name: str, table: UserTable | None) -> str | None:
         usual = replace(table, request=replace(table.request, options=options))
         is_only_label = column == usual.label and table.label in (None, column)
         if is_only_label or column in (usual.split, *usual.roles.contents):
-            raise UsageError(f"{flag} is the table's own column of labels, texts or parts: name the checked labels.")
+            raise UsageError(f"{flag} is the table's own column of labels, texts or parts: name the trusted labels.")
     return column
 
 
@@ -71,7 +71,7 @@ def read_column(table: UserTable, column: str) -> list[CheckedRow]:
         cells = _settle_cells(cells, column)
     sources = [source for source, cell in cells.items() if cell]
     if not sources:
-        raise UsageError(f"{name_flag('checked_labels')} {column}: this column is empty. Fill in the checked rows.")
+        raise UsageError(f"{name_flag('checked_labels')} {column}: this column is empty. Fill in the trusted rows.")
     return [add_table_cells(CheckedRow(one, one, cells[one], "", None), table) for one in sources]
 
 
@@ -107,7 +107,7 @@ def read_sheet(path: str, table: UserTable | None) -> list[CheckedRow]:
             row = add_table_cells(row, table, sources.names[places[0]])
         rows.append(replace(row, is_left_out=is_left_out))
     if all(row.is_left_out for row in rows):
-        raise UsageError(f"{flag} has no checked label yet: fill in its column checked.")
+        raise UsageError(f"{flag} has no trusted label yet: fill in its column checked.")
     return rows
 
 
@@ -135,7 +135,7 @@ def add_table_cells(row: CheckedRow, table: UserTable, source: str = "") -> Chec
         if name in cells and not may_be_equal(shown, cells[name], is_text=name == table.text):
             raise UsageError(
                 f"{row.where}: {source} has {shortened(cells[name])} in {name}, not {shortened(shown)}. The data have "
-                "changed since the sheet was written: use the data that were checked."
+                "changed since the sheet was written: use the data that you have verified."
             )
     part = row.part or (PARTS.get(cells[table.split].lower(), "") if table.split else "")
     has_no_label = table.label is not None and not cells[table.label]

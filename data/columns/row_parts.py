@@ -235,7 +235,7 @@ def draw_test_rows(
     part_R[drawn] = "test"
     how = "at random" if group_R is None else "in whole groups"
     share = f"{len(drawn):,} of {len(part_R):,} rows"
-    note = f"there is no test set: {share} are drawn {how}, the same in every run"
+    note = f"{share} are held out {how} as the test set, the same in every run"
     if "val" in part_R:
         note += f"; {WITHOUT_TEST}"
     return part_R, Note(note, NoteKind.DRAWN_TEST)

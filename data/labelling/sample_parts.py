@@ -117,7 +117,7 @@ def draw_test_samples(found: Found, kind: Kind, digest_k: np.ndarray, group_k: n
 def _say_drawn(found: Found, kind: Kind) -> str:
     count = sum(sample.part == "test" for sample in found.samples)
     fact = (
-        f"there is no test set: {count:,} of {len(found.samples):,} {kind.many} are drawn at random, the same in "
+        f"{count:,} of {len(found.samples):,} {kind.many} are held out at random as the test set, the same in "
         "every run"
     )
     return Note(f"{fact}; {kind.test_advice}", fact=fact)

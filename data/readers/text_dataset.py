@@ -279,7 +279,7 @@ def _divided(samples: list[Text]) -> tuple[list[Text], list[str]]:
     if not tests:
         raise UsageError("text: no owner has enough text to hold out a test part: add text, or use a smaller --context")
     samples = [replace(one, part="test" if i in tests else "train") for i, one in enumerate(samples)]
-    return samples, [f"there is no test set: the last {100 * TEST_SHARE:.0f} % of each owner's text is used"]
+    return samples, [f"the last {100 * TEST_SHARE:.0f} % of each owner's text is held out as the test set"]
 
 
 def _arrays(

@@ -82,7 +82,7 @@ def save_checked(checked: Any, config: Config, samples: Dataset, given: GivenDat
         if labels_R.shape != (len(sources),):
             raise UsageError(
                 f"checked_labels has the shape {labels_R.shape}, but there are {len(sources):,} rows: pass a label for "
-                "each, with None or NaN where it is not checked."
+                "each, with None or NaN where a sample has no trusted label."
             )
         parts = list_parts(data, len(sources), config)
         cells = zip(sources, map(write_label, labels_R), parts, strict=True)

@@ -78,7 +78,7 @@ def find_harmful(run: CheckedRun) -> np.ndarray:
     try:
         influences_nG = measure_influences(run)
     except UsageError as error:
-        say_once(f"fewer labels are corrected, because the test of harm failed: {error}")
+        say_once(f"fewer labels are corrected, because the test for harmful samples failed: {error}")
         return np.zeros(len(job.train_ids), bool)
     labels = job.dataset.targets_n
     is_tested_n = torch.isin(labels[job.train_ids], labels[job.val_ids]).numpy()

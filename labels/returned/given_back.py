@@ -38,7 +38,7 @@ def write_user_files(record: SampleRecord) -> list[str]:
         kind = "least certain" if can_refit(job) else "random"
         path = write_sheet(RunFolder(folder).sheet_path, rows)
         lines.append(
-            f"{count:,} {kind} samples to check: {path} (fill in its column checked, and give it to a new run as "
+            f"{count:,} {kind} samples to verify: {path} (fill in its column checked, and give it to a new run as "
             "--checked_labels)"
         )
     return lines

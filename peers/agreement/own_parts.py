@@ -138,7 +138,7 @@ def move_samples(
         owners=None,
         test_owners=(),
     )
-    drawn = f"there is no test set: {m:,} of {count_noun(len(order_s), 'sample')} are held out, the same in every run"
+    drawn = f"{m:,} of {count_noun(len(order_s), 'sample')} are held out as the test set, the same in every run"
     notes = [note for note in arrays.notes if get_kind(note) not in (NoteKind.DRAWN_TEST, NoteKind.SHARED_COPIES)]
     notes.append(Note(drawn, NoteKind.DRAWN_TEST))
     if copies is not None:

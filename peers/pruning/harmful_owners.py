@@ -27,7 +27,7 @@ def publish_harmful_owners(job: TeamJob, influence: TeamInfluence, is_picked: bo
     if not influence.validation.folds:
         obstacle = "the validation samples are too few"
     elif pool.count([[int(is_picked)]])[0]:
-        obstacle = "some owner's checked samples seem picked by hand"
+        obstacle = "some owner's trusted samples seem picked by hand"
     else:
         verdict = influence.judge_owners(job.whole_N.tolist(), find_tested(job, influence))
         harmful = [pool.names[k] for k in np.flatnonzero(verdict.is_harmful_N)]

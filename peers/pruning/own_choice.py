@@ -101,7 +101,7 @@ def select_own_samples(
     is_picked = not is_older_team(pool.team_format) and pool.count([[int(has_picked_checks(run))]])[0] > 0
     if is_picked:  # against such samples, right labels look harmful
         is_tested_m[:] = False
-        notes.append("no sample counts as harmful, because some owner's checked samples seem picked by hand")
+        notes.append("no sample counts as harmful, because some owner's trusted samples seem picked by hand")
     marks = influence.find_harm(is_tested_m)
     if not influence.has_found_harm and not is_picked:
         notes += harm.describe_no_harm(sum(influence.validation.sizes_N), is_tested=bool(influence.validation.folds))
@@ -145,13 +145,13 @@ def describe_own_choice(
     """Return lines on the rule of triage, and on the harmful samples and wrong labels."""
     notes = []
     if request.share != AUTO and request.share < 1:
-        notes += describe_triage({triage.choose_rule(request): [request.share]})
+        notes += describe_triage({triage.choose_rule(request): [request.share]}, method)
         notes += list_share_notes(team_format)
     if len(unsound_ids := table.index[~triage.find_sound(table)].to_numpy()):
-        methods = [method] if table.is_harmful.any() else []
+        harmful_by = method if table.is_harmful.any() else None
         share = format_share(request.share)
         reason = f"each owner keeps {share} of its samples: to remove them, use --train_ratio auto"
-        notes.append(describe_removal(record, methods, unsound_ids, list_kept(table), request.share, lambda: reason))
+        notes += describe_removal(record, harmful_by, unsound_ids, list_kept(table), request.share, lambda: reason)
     return notes
 
 

@@ -86,6 +86,6 @@ def describe_shortage(validation: Validation, names: Sequence[str]) -> str:
     additions = ", ".join(f"{name} {missing}" for name, missing in zip(names, missing_N, strict=True) if missing)
     kind = "checked" if validation.is_checked else "validation"
     return (
-        f"the test of harm needs {FEWEST_FOLDS * FEWEST_HIDDEN} {kind} samples outside any one owner, {FEWEST_HIDDEN} "
+        f"the test for harmful samples needs {FEWEST_FOLDS * FEWEST_HIDDEN} {kind} samples outside any one owner, {FEWEST_HIDDEN} "
         f"in each fold, which takes {missing_N.sum()} more ({additions})"
     )

@@ -65,7 +65,8 @@ def select_kept_samples(stage1: Stage1, method: str, ratio: Share, scores_n: Ten
     if get_selection_entry(selection).has_label_check:
         harmful, wrong = list_unsound(stage1, method, selection, scores_n)
         if len(harmful) or len(wrong):
-            say_once(describe_unsound(stage1, harmful, wrong, ids.numpy(), ratio, method))
+            for line in describe_unsound(stage1, harmful, wrong, ids.numpy(), ratio, method):
+                say_once(line)
         for caveat in list_caveats(load_record(stage1, is_pruning=True)):
             say_once(caveat)
     return ids
@@ -138,11 +139,11 @@ def list_unsound(stage1: Stage1, method: str, selection: str, scores_n: Tensor) 
 
 def describe_unsound(
     stage1: Stage1, harmful: np.ndarray, wrong: np.ndarray, kept_ids: np.ndarray, ratio: Share, method: str = ""
-) -> str:
+) -> list[str]:
     """Return how many samples harm or seem wrong, how many of them stay and why, and the flags that remove them."""
     record, unsound = load_record(stage1, is_pruning=True), np.concatenate([harmful, wrong])
-    methods = [stage1.label(method)] if method and len(harmful) else []
-    return describe_removal(record, methods, unsound, kept_ids, ratio, lambda: explain_staying(stage1, unsound, ratio))
+    label = stage1.label(method) if method and len(harmful) else None
+    return describe_removal(record, label, unsound, kept_ids, ratio, lambda: explain_staying(stage1, unsound, ratio))
 
 
 def explain_staying(stage1: Stage1, unsound: np.ndarray, ratio: Share) -> str:

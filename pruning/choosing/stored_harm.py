@@ -173,7 +173,7 @@ def explain_missing_harm(stage1: Stage1, method: str, share: Share) -> dict[str,
     if not get_selection_entry(stage1.choose_selection(share)).has_harm_test:
         return {}
     if not has_fair_validation(stage1):
-        return {"no_harm": ["no sample counts as harmful, because the checked samples seem picked by hand"]}
+        return {"no_harm": ["no sample counts as harmful, because the trusted samples seem picked by hand"]}
     if np.any(load_harm(stage1, method)):
         return {}
     v = len(stage1.run.val_ids)

@@ -66,7 +66,7 @@ def publish_check(check: SampleRecord, has_plots: bool, shown: int = 0) -> None:
         ranked = table.head(min(shown, len(check.ids_m)))
         ranked = ranked.drop(columns=["original", "leave_out", BY_MODEL], errors="ignore")
         print(f"\n{format_rows(ranked.to_dict('records'))}\n")
-    print(f"all samples: {find_latest(RunFolder(check.run.folder).label_table_path)}")
+    print(f"label check of each sample: {find_latest(RunFolder(check.run.folder).label_table_path)}")
 
 
 def format_rows(rows: list[dict[Any, Any]]) -> str:

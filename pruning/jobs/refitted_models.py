@@ -64,7 +64,7 @@ def add_refits(stage1: FinishedRun, comparison: dict[str, Any]) -> dict[str, Any
             "stage2": refit_model(stage2),
         }
     except NoLastLayer as error:
-        say(f"no model is refitted on the checked samples, because {error}")
+        say(f"no model is refitted on the trusted samples, because {error}")
         return comparison
 
     task = stage1.job.dataset.task

@@ -6,7 +6,7 @@ from decentralized.pruning.stage2.placed_plan import has_full_control, has_rando
 from decentralized.pruning.stage2.stage2_record import Origin
 from decentralized.storage.folder_reader import RunFolder
 from decentralized.storage.pruning_sentences import EQUAL_STEPS, format_share
-from decentralized.storage.sentences import describe_trainings
+from decentralized.storage.sentences import FIRST_TRAINING, describe_trainings
 from decentralized.training.storage.resolve import find_pruning_folder
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.registry import AUTO, Share, get_selection_entry
@@ -18,9 +18,9 @@ def describe_plan(config: PruningConfig) -> str:
     runs = RunFolder(find_pruning_folder(config)).locate_seeds(config.seed, config.seeds)
     has_stage1 = bool(config.stage1_dir) or all(run.stage1.is_finished for run in runs)
     is_replaced = config.stage == 1 and config.overwrite and not config.stage1_dir
-    trainings = [] if has_stage1 and not is_replaced else ["stage 1 on all samples"]
+    trainings = [] if has_stage1 and not is_replaced else [FIRST_TRAINING]
     if config.compare_alone:
-        trainings.append("each worker alone")
+        trainings.append("train each worker alone as a baseline")
     if config.stage == 2:
         trainings += list_inspections(config) + list_second_stages(config)
     return describe_trainings(trainings, config.seeds, config.resume)
@@ -30,55 +30,58 @@ def list_inspections(config: PruningConfig) -> list[str]:
     """Return the trainings of an audit."""
     trainings = []
     if config.audit:
-        trainings.append(f"{count_noun(config.audit_groups * config.audit_repeats, 'retraining')} for the audit")
+        trainings.append(f"retrain {count_noun(config.audit_groups * config.audit_repeats, 'time')} for the audit")
     if config.audit and config.num_workers != 1:
-        trainings.append("retrainings without single workers")
+        trainings.append("retrain without single workers")
     if config.audit or config.smoothness:
-        trainings.append("retrainings for the metasmoothness")
+        trainings.append("retrain to measure the metasmoothness")
     return trainings
 
 
 def list_second_stages(config: PruningConfig) -> list[str]:
     """Return each stage 2 with its controls."""
     trainings = []
-    stage2 = name_stage2(config)
     if config.wrong_labels == "relabel":
-        trainings.append(f"{stage2} on the corrected labels")
+        trainings.append(name_stage2(config, "on the corrected labels"))
     elif config.wrong_labels:
         has_control = has_random_control(config, Origin(config.wrong_labels, AUTO))
-        trainings.append(add_control(f"{stage2} without the wrong labels", has_control))
+        trainings.append(add_control(name_stage2(config, "without the wrong labels"), has_control))
     elif config.drop_workers:
-        trainings.append(add_control(f"{stage2} without the dropped workers", config.control))
+        trainings.append(add_control(name_stage2(config, "without the dropped workers"), config.control))
     elif config.prunes_by:
         if config.chooses or config.prune_steps > 1 or get_selection_entry(config.selection).count_trainings:
-            trainings.append("those that choose the samples")
+            trainings.append("train to choose the samples")
         trainings.append(describe_stage2(config, config.train_ratio))
     if has_full_control(config) and config.prunes_by != "noprune":
         is_long = config.is_continued and (config.stage2_epochs or 0) >= config.epochs
-        control = "that network on all samples" if config.has_other_network else EQUAL_STEPS
-        trainings.append(f"{control} (--no-control trains no control)" if is_long else control)
+        control = "that network on all samples" if config.has_other_network else f"on {EQUAL_STEPS}"
+        remark = " (--no-control trains no control)" if is_long else ""
+        trainings.append(f"as a control, train {control}{remark}")
     return trainings
 
 
-def name_stage2(config: PruningConfig) -> str:
-    """Return "stage 2", with its length if it continues for a given number of epochs."""
-    if config.is_continued and config.stage2_epochs is not None:
-        return f"stage 2 for {count_noun(config.stage2_epochs, 'more epoch')}"
-    return "stage 2"
+def name_stage2(config: PruningConfig, data: str) -> str:
+    """Return how stage 2 trains. ``data``: such as "on all samples"."""
+    if not config.is_continued:
+        return f"retrain {data} (stage 2)"
+    length = "" if config.stage2_epochs is None else f" for {count_noun(config.stage2_epochs, 'epoch')}"
+    return f"continue training{length} {data} (stage 2)"
 
 
 def describe_stage2(config: PruningConfig, share: Share) -> str:
     """Return a pruned stage 2 with its random control."""
     if config.chooses:
-        kept = "the chosen share"
+        data = "on the chosen share of the samples"
     elif config.prunes_by == "noprune" or share == 1:
-        return f"{name_stage2(config)} on all samples"
+        return name_stage2(config, "on all samples")
+    elif share == AUTO:
+        data = "without harmful samples and wrong labels"
     else:
-        kept = "what does not harm" if share == AUTO else format_share(share)
+        data = f"on {format_share(share)} of the samples"
     has_control = has_random_control(config, Origin(str(config.prunes_by), share))
-    return add_control(f"{name_stage2(config)} on {kept}", has_control)
+    return add_control(name_stage2(config, data), has_control)
 
 
 def add_control(training: str, has_control: bool) -> str:
     """Name the random control beside a training, if it has one."""
-    return f"{training} and its random control" if has_control else training
+    return f"{training}, and on as many random samples as a control" if has_control else training

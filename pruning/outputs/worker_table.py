@@ -29,7 +29,7 @@ from decentralized.visualization.spreadsheet import encode_table
 def load_worker_verdict(stage1: Stage1) -> WorkerVerdict:
     """Return the verdict, which a command computes once. Raise :class:`UsageError` with the reason if there is none."""
     if not has_fair_validation(stage1):
-        raise UsageError("the checked samples seem picked by hand")
+        raise UsageError("the trusted samples seem picked by hand")
     return stage1.job.once(f"verdict on workers by the {stage1.job.objective}", lambda: judge_run(stage1))
 
 

@@ -50,7 +50,7 @@ def test_an_interrupted_experiment_does_everything_once_and_ends_with_table_and_
     folder = prune(tmp_path, *flags)
     output = capsys.readouterr()
     assert (len(trainings), len(scorings)) == (24, 18)
-    assert "needs 24 trainings; 5 found" in output.err and "this takes roughly" in output.err
+    assert "needs 24 trainings; 5 already finished" in output.err and "this takes roughly" in output.err
 
     row = pd.read_csv(folder / "table.csv").iloc[0]
     by_if, random = (

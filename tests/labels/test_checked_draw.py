@@ -100,7 +100,7 @@ def test_picked_rows_get_no_verdict_and_spoil_no_labels(choose, is_picked, tmp_p
 def test_a_pruning_gets_no_verdict_from_picked_rows(tmp_path, capsys):
     flags, _ = write_rare_class(tmp_path, lambda table: table.nsmallest(240, "fit"))
     prune(tmp_path, *flags, "--pruning_algorithm", "random", "--train_ratio", 0.5)
-    assert "no verdict, because the checked samples" in capsys.readouterr().out
+    assert "no verdict, because the trusted samples" in capsys.readouterr().out
 
 
 @pytest.mark.slow

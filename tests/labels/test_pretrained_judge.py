@@ -59,7 +59,7 @@ def test_it_judges_a_finished_run_beside_its_own_check(judge, photos, tmp_path, 
     for flags in auto, [*auto, *judged], ["--wrong_labels", "relabel", "--stage2_from", "stage1", *judged]:
         assert main_pruned.main([*words, *flags]) == 0
     output = "".join(capsys.readouterr())
-    assert "the judge itself, tiny+val" in output and "60 samples went by the judge" in output
+    assert "the judge itself, tiny+val" in output and "the judge removed 60 samples" in output
     assert "stay hidden" not in output and "clearly worse" not in output
     assert read_files(stage) == before and "judge" not in load(run / "comparison_if_auto.json")
     assert load(run / "comparison_if_auto_by_tiny+val.json")["judge_accuracy"] == 1
@@ -82,7 +82,7 @@ def test_it_reads_the_files_and_judges_flipped_labels_in_an_experiment(judge, ph
     monkeypatch.setattr(judge_features, "load_hub_network", lambda *both: shapes.append(both[1]) or load_network(*both))
     flags = "--flip_labels 0.1 --checked_labels val --pruning_algorithm if el2n --train_ratio auto --no-control"
     run = prune(tmp_path, *photos, "--check_with", judge, *flags.split())
-    assert set(shapes) == {(3, 24, 24)} and "the judge tiny itself" in capsys.readouterr().out
+    assert set(shapes) == {(3, 24, 24)} and "tiny, which judges the labels" in capsys.readouterr().out
     scores = pd.read_csv(run / "scores.csv")
     assert (scores.is_wrong_if == (scores.label != scores.source.str.extract(r"([a-z]+)_\d")[0])).all()
 

@@ -69,14 +69,14 @@ def test_a_run_that_is_pruned_and_corrected_is_checked_once_and_has_one_count(ru
     trained = (wrong.part == "train").sum()
     assert cleaned.is_called_wrong.sum() == len(wrong) > 10 and scores.is_wrong_if.sum() == trained
     assert (pruned.removal_reason == "harmful").sum() == (scores.is_harmful_if & ~scores["kept_if_0.5"]).sum()
-    expected = f"label check calls {len(wrong)} labels wrong"
+    expected = [f"label check finds {len(wrong)} probably wrong labels"]
     if data == CHECKED:
         both = (scores.is_harmful_if & scores.is_wrong_if).sum()
-        expected += f"; IF finds {scores.is_harmful_if.sum()} harmful samples ({both} both harmful and wrong)"
+        expected += [f"IF finds {scores.is_harmful_if.sum()} harmful samples", f"({both} "]
     else:
-        expected += f" ({trained} in training)"
+        expected[0] += f" ({trained} in training)"
     for text in of_pruning, of_correction, report:
-        assert expected in text
+        assert all(words in text for words in expected)
     assert re.search(f"rule that decided: {'counted mistakes' if data == CHECKED else 'noise rates'}", report)
     assert {path.name.split("-")[0] for path in tmp_path.glob("run/influence/*.safetensors")} == {"record", "cover"}
 

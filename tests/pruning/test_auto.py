@@ -42,8 +42,8 @@ def count_kept(stage):
 def test_auto_removes_confused_labels_and_marks_them(confused):
     record = load(confused.folder / "comparison_if_auto.json")
     assert record["over_stage1"][1] > 0.05 and record["over_random"][1] > 0.05
-    assert "--worker_weights samples makes both alike" in record["verdict"]
-    assert "found nothing" not in record["verdict"]
+    assert "--worker_weights samples weights both alike" in record["verdict"]
+    assert "found none" not in record["verdict"]
     table = pd.read_csv(confused.folder / "scores.csv")
     assert (table["kept_if_auto"] != (table["is_harmful_if"] | table["is_wrong_if"])).all()
     assert table.query("is_harmful_if")["is_flipped"].mean() > 0.7
@@ -59,7 +59,7 @@ def test_auto_removes_confused_labels_and_marks_them(confused):
 def test_the_verdict_says_what_follows_if_no_harm_is_found(tmp_path, capsys, flags, has_finding, has_advice):
     prune(tmp_path, *LEARNED, "--pruning_algorithm", "if", "--no-control", *flags.split())
     verdict = capsys.readouterr().out
-    assert (f"found nothing, so {UNUSED_SIGN}" in verdict) == has_finding
+    assert (f"found none, so {UNUSED_SIGN}" in verdict) == has_finding
     assert ("use about 150 or more" in verdict) == has_advice
 
 
@@ -72,7 +72,8 @@ def test_the_verdict_says_what_follows_if_no_harm_is_found(tmp_path, capsys, fla
 ])  # fmt: skip
 def test_seeds_and_experiments_say_it_too(tmp_path, capsys, flags, beginning):
     folder = prune(tmp_path, *LEARNED, "--pruning_algorithm", "if", "--val_fraction", "0.03", *flags.split())
-    assert f"{beginning} of harm found nothing, so {UNUSED_SIGN}" in capsys.readouterr().out
+    finding = f"{beginning} for harmful samples, which raise the validation loss, found none, so {UNUSED_SIGN}"
+    assert finding in capsys.readouterr().out
     assert "--plots" not in flags or UNUSED_SIGN in (folder / "report.html").read_text()
 
 
@@ -117,8 +118,8 @@ def test_an_experiment_has_both_controls_and_a_stage_is_replayed(confused, copy_
     results = copy_run(confused.folder).parent
     folder = prune(results, *PAIRS, *AUTO, "delete", "--train_ratio", "auto", "0.5", "--plots")
     table, log = capsys.readouterr()
-    assert "IF finds" in log and "harmful samples, chosen by Delete" in log
-    assert "samples that each training keeps" in table and "prunings, unlike in stage 1, workers are weighted" in table
+    assert log.count("IF finds") == log.count("with other scores than IF's") == 1
+    assert "share of the training samples kept" in table and "prunings, the retraining weights each worker" in table
     row = pd.read_csv(folder / "experiment/table.csv").set_index("kept").loc["auto"]
     assert row["IF (triage) mean"] > 0.05 + max(row["random mean"], row["random scores (triage) mean"])
     assert row["IF (triage) kept"] == row["random kept"] < 0.9
@@ -152,7 +153,7 @@ def test_if_nothing_goes_stage_1_stands_for_stage_2(tmp_path, capsys):
     assert "nothing was removed" in capsys.readouterr().out
     experiment = dl.experiment(data, "mlp", methods="if", keep="auto", plots=True, **flags)
     assert experiment.table["test_accuracy"].tolist() == [run.summary["test_accuracy"]] * 4
-    assert "stage 1 stands for stage 2" in str(experiment) and not list(tmp_path.rglob("stage2*"))
+    assert "the model on all samples is shown" in str(experiment) and not list(tmp_path.rglob("stage2*"))
     assert run.prune("if", keep="auto", model_B="linear", control=False).config["model"] == "linear"
 
 

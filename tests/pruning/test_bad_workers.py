@@ -21,7 +21,8 @@ BAD = "--bad_data 1:label_flip --num_workers 8 --max_train 1200 --epochs 8 --tra
 def test_the_output_counts_the_labels_that_stay_and_its_advice_removes_them(tmp_path, capsys):
     flags = *BAD, "--pruning_algorithm", "if", "random"
     prune(tmp_path, *flags)
-    staying, advice = re.search(r"keeps (\d+) of them, because each worker.*use (.*)", capsys.readouterr().out).groups()
+    printed = capsys.readouterr().out
+    staying, advice = re.search(r"keeps (\d+) of the .*, because each worker.*use (.*)", printed).groups()
     folder = prune(tmp_path, *flags, *advice.split())
     kept = pd.read_csv(folder / "scores.csv").query("is_flipped").filter(like="kept_if").sum()
     assert int(staying) == pytest.approx(kept["kept_if_0.7"], rel=0.25)

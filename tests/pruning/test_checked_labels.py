@@ -48,7 +48,7 @@ def corrected(tmp_path_factory):
 def test_the_labels_are_corrected_and_the_table_has_the_alternatives(corrected, capsys):
     assert main_pruned.main(["--stage1_dir", corrected, *RELABEL, "--no-plots"]) == 0
     printed = capsys.readouterr().out
-    for row in ("the checked samples alone  ", "stage 1, refitted  ", "stage 2, refitted  ", "before correcting"):
+    for row in ("the trusted samples alone  ", "stage 1, refitted  ", "stage 2, refitted  ", "before correcting"):
         assert row in printed
     assert f"model: {corrected / 'refit_stage2_relabel'}" in printed and "better than training on all" in printed
     cleaned = read_csv(corrected / "cleaned.csv")
@@ -237,7 +237,7 @@ def test_other_runs_are_corrected_too(tmp_path, capsys, flags):
         assert "no model is refitted" in printed.err and "refits" not in record
         return
     assert record["refits"]["stage2"]["lead"][0] > 0.1 and "stage 2, refitted" in printed.out
-    assert "--plots" not in flags or "the checked samples alone" in (tmp_path / "run/report.html").read_text()
+    assert "--plots" not in flags or "the trusted samples alone" in (tmp_path / "run/report.html").read_text()
 
 
 @pytest.mark.slow

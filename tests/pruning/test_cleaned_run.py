@@ -84,7 +84,7 @@ def test_values_and_findings_are_replaced(kind, tmp_path):
     lr = 0.02 if kind == "values" else 0.2
     run = dl.train(data, results_dir=tmp_path, quiet=True, epochs=15, workers=4, lr=lr, eval_every=1000)
     cleaned = run.clean_labels("relabel", quiet=True)
-    assert cleaned.summary["test_loss"] < 0.9 * run.summary["test_loss"] and "replacing wrong labels" in cleaned.verdict
+    assert cleaned.summary["test_loss"] < 0.9 * run.summary["test_loss"] and "relabelling" in cleaned.verdict
 
 
 def test_wrong_labels_do_not_go_with_scores(tmp_path, capsys):

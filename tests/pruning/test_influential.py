@@ -8,7 +8,11 @@ from decentralized.attribution import harm
 from decentralized.pruning.rules import influential
 from decentralized.pruning.rules.influential import Demand, choose_skipped_share, is_large, measure_sizes
 from decentralized.pruning.rules.triage import WRONG, place_influential
+from decentralized.storage.pruning_sentences import describe_verdict
+from decentralized.storage.run_result import Metric
 from tests.command import load, prune
+from decentralized.storage.pruning_sentences import describe_verdict
+from decentralized.storage.run_result import Metric
 from tests.pruning.tables import CLEAN, IDS
 
 SIZES = IDS + 1.0
@@ -128,11 +132,19 @@ def test_the_cover_stays_for_few_samples_and_without_folds(tmp_path, capsys, mon
     if not flags:
         monkeypatch.setattr(harm, "FEWEST_FOLDS", 1000)
     prune(tmp_path, *FLAGS, *flags.split())
-    assert "triage kept a cover" in capsys.readouterr().out
+    assert "triage kept a representative subset" in capsys.readouterr().out
+
+
+def test_random_scores_do_not_claim_to_keep_influential_samples():
+    record = {"algorithm": "if", "ratio": 0.5, "over_random": (0.0, -0.1, 0.1), "triage": {"influential": [0.5]}}
+    accuracy = Metric("accuracy")
+    assert "most influential samples" in describe_verdict(record, accuracy)
+    verdict = describe_verdict(record | {"algorithm": "random_scores"}, accuracy)
+    assert "influential" not in verdict and "skipped misclassified ones" in verdict
 
 
 @pytest.mark.slow
 def test_several_shares_name_the_rule_of_each(tmp_path, capsys, low_border):
     prune(tmp_path, "--pruning_algorithm", "if", "--train_ratio", "0.5", "0.2", "--no-control")
     shown = capsys.readouterr().out
-    assert "triage at 20 % kept a cover" in shown and "triage at 50 % kept the most influential" in shown
+    assert "triage at 20 % kept a representative" in shown and "triage at 50 % kept the most influential" in shown

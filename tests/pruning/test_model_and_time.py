@@ -36,15 +36,19 @@ def run_on_table(folder, *flags, table=TABLE):
 def test_a_pruning_announces_its_trainings_and_ends_with_its_model_and_time(tmp_path, capsys):
     run = run_on_table(tmp_path, "--pruning_algorithm", "if", "--train_ratio", "0.5", "--stage2_epochs", "4")
     printed, said = capsys.readouterr()
-    plan = "trainings: stage 1 on all samples; stage 2 on 50 % and its random control; all samples for as many steps"
+    plan = (
+        "plan: train on all samples (stage 1); retrain on 50 % of the samples (stage 2), and on as many random samples "
+        "as a control; as a control, train on all samples for as many steps"
+    )
     assert said.splitlines().count(plan) == 1 and f"model: {run / 'stage2_if_0.5'}\n" in printed
-    assert re.fullmatch(r"time: \d+ s \(training \d+ %; choosing \d+ %; controls \d+ %; .*\)", said.splitlines()[-1])
+    shares = r"training \d+ %; choosing samples \d+ %; controls \d+ %; .*"
+    assert re.fullmatch(rf"time: \d+ s \({shares}\)", said.splitlines()[-1])
     assert "saved" not in printed
     [times] = load(run / "times.json")["commands"]
     assert 0 < times["training"] + times["choosing"] + times["controls"] < times["whole"]
 
     assert main_pruned.main(["--stage1_dir", run, "--pruning_algorithm", "random", "--no-plots"]) == 0
-    assert "trainings: stage 2 on 95 %\n" in capsys.readouterr().err
+    assert "plan: retrain on 95 % of the samples (stage 2)\n" in capsys.readouterr().err
     page = write_report(run).read_text()
     assert "2 commands: training" in page and page.index("after pruning") < page.index("of stage 1")
     assert page.index("of the samples kept") < page.index("workers trained")
@@ -84,7 +88,7 @@ def test_a_command_that_trains_nothing_announces_nothing_and_stores_no_time(tmp_
     times = (tmp_path / "run/times.json").read_bytes()
     capsys.readouterr()
     assert main.main([*words, "--resume"]) == 0
-    assert "trainings" not in capsys.readouterr().err and (tmp_path / "run/times.json").read_bytes() == times
+    assert "plan:" not in capsys.readouterr().err and (tmp_path / "run/times.json").read_bytes() == times
     assert "overwrite" in refused(capsys, main.main(words))
     prune(tmp_path, "--stage", "1", "--overwrite")
     assert len(load(tmp_path / "run/times.json")["commands"]) == 1
@@ -133,17 +137,19 @@ def test_several_seeds_are_listed_and_each_has_its_model(tmp_path, capsys):
 
 
 @pytest.mark.parametrize("flags, trainings", [
-    ("--wrong_labels drop --seeds 2", " for each of 2 seeds: stage 2 without the wrong labels and its random control"),
-    ("--wrong_labels relabel --resume", ", unless finished: stage 2 on the corrected labels"),
-    ("--train_ratio auto --no-control", ": stage 2 on what does not harm"),
-    ("--train_ratio auto --stage2_from stage1 --stage2_epochs 2", ": stage 2 for 2 more epochs on what does not harm "
-     "and its random control; all samples for as many steps (--no-control trains no control)"),
-    ("--wrong_labels relabel --stage2_from stage1 --stage2_epochs 1", ": stage 2 for 1 more epoch on the corrected "
-     "labels; all samples for as many steps"),
+    ("--wrong_labels drop --seeds 2", " for each of 2 seeds: retrain without the wrong labels (stage 2), and on as "
+     "many random samples as a control"),
+    ("--wrong_labels relabel --resume", ", skipping what is finished: retrain on the corrected labels (stage 2)"),
+    ("--train_ratio auto --no-control", ": retrain without harmful samples and wrong labels (stage 2)"),
+    ("--train_ratio auto --stage2_from stage1 --stage2_epochs 2", ": continue training for 2 epochs without harmful "
+     "samples and wrong labels (stage 2), and on as many random samples as a control; as a control, train on all "
+     "samples for as many steps (--no-control trains no control)"),
+    ("--wrong_labels relabel --stage2_from stage1 --stage2_epochs 1", ": continue training for 1 epoch on the "
+     "corrected labels (stage 2); as a control, train on all samples for as many steps"),
 ])  # fmt: skip
 def test_the_plan_follows_the_flags(tmp_path, flags, trainings):
     config = parse(PruningConfig, arguments(tmp_path, *flags.split()), "", varied=True)
-    assert describe_plan(config).replace("stage 1 on all samples; ", "") == f"trainings{trainings}"
+    assert describe_plan(config).replace("train on all samples (stage 1); ", "") == f"plan{trainings}"
 
 
 @pytest.mark.slow

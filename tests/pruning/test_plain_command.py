@@ -12,7 +12,7 @@ BY_IF = ("--pruning_algorithm", "if", "--epochs", "6")
 def test_only_the_default_share_and_its_control_are_trained(tmp_path, capsys):
     folder = prune(tmp_path, *BY_IF, "--plots")
     lines = capsys.readouterr().out.splitlines()
-    names = ["training", "all samples", "IF (triage), 95 %", "random, 95 %"]
+    names = ["training", "all samples", "IF (triage), 95 % kept", "random, 95 % kept"]
     assert [line.split("  ")[0] for line in lines[:4]] == names
     assert lines[-2:] == [f"loss curves: {folder / 'loss.png'}", f"report: {folder / 'report.html'}"]
     assert sorted(path.name for path in folder.glob("stage2_*")) == ["stage2_if_0.95", "stage2_random_0.95"]

@@ -225,7 +225,7 @@ def test_all_samples_are_those_of_stage_1_on_the_network_of_stage_2(tmp_path):
 def test_the_table_counts_the_samples_and_claims_no_saved_time(copy_run, pruned_run, capsys):
     folder = prune(copy_run(pruned_run).parent, "--pruning_algorithm", "random", "--resume")
     said = " ".join(capsys.readouterr().out.split())
-    assert f"random, 95 % {len(read_kept(folder / 'stage2_random_0.95'))} " in said and "saved" not in said
+    assert f"random, 95 % kept {len(read_kept(folder / 'stage2_random_0.95'))} " in said and "saved" not in said
 
 
 # ---- main.py, then main_pruned.py -----------------------------------------------------------------------------------

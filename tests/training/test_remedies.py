@@ -85,11 +85,11 @@ def test_the_printed_command_separates_the_scores_from_the_selection(capsys, cop
     assert main_pruned.main(f"--stage1_dir {run} --pruning_algorithm if {flags} --plots") == 0
     shown = capsys.readouterr().out
     [command] = re.findall("to see what the scores add: python main_pruned.py (.*)", shown)
-    assert "any gain comes from scores, selection and label check together" in shown
+    assert "a gain may come from the selection rule or the label check" in shown
     assert "--pruning_algorithm if random_scores" in (run / "report.html").read_text()
     before = {path.name: load(path / "summary.json") for path in run.glob("stage2*")}
     assert main_pruned.main([*shlex.split(command), "--no-plots"]) == 0
-    assert "gain of the selection itself" in capsys.readouterr().out
+    assert "with mere random scores" in capsys.readouterr().out
     after = {path.name: load(path / "summary.json") for path in run.glob("stage2*")}
     [new] = after.keys() - before.keys()
     assert "random_scores" in new and before.items() <= after.items()

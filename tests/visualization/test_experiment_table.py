@@ -49,7 +49,8 @@ def test_equal_methods_seldom_get_a_mark_and_a_large_gain_usually_does():
 def test_the_gain_of_the_selection_is_not_credited_to_the_scores():
     experiment = simulate(np.random.default_rng(0), 5)
     table = format_table(read_settings(Path(), experiment), experiment)
-    assert "(+)" not in table and "from random scores" in table and "label check +6." in table
+    assert "(+)" not in table and "from random scores" in table
+    assert "label check differs from random pruning by +6." in table
 
 
 def test_the_legend_says_when_marks_compare_with_random():

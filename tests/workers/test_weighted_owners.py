@@ -67,7 +67,7 @@ def write_clinics(folder):
 def test_small_clinics_do_not_outweigh_a_hospital(optimizer, tmp_path, capsys):
     flags = [*write_clinics(tmp_path), *optimizer.split(), "--epochs=40", "--no-plots", f"--results_dir={tmp_path}"]
     assert main.main([*flags, "--run_name", "samples"]) == 0
-    assert "all samples have the same weight" in "".join(capsys.readouterr())
+    assert "weighted by its number of samples" in "".join(capsys.readouterr())
     assert main.main([*flags, "--run_name", "equal", "--worker_weights", "equal"]) == 0
     weighted, equal = (read_summary(tmp_path / name / "stage1")["test_accuracy"] for name in ("samples", "equal"))
     assert weighted > max(0.87, equal + 0.015)

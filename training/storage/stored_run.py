@@ -154,7 +154,7 @@ def compare_settings(config: Config, run_dir: Path, record: dict[str, Any]) -> N
     other = list_other_settings(config, record)
     if "checked_labels" in other:
         raise UsageError(
-            f"the run {run_dir} has a different {name_flag('checked_labels')}. Checked samples leave the training, so "
+            f"the run {run_dir} has a different {name_flag('checked_labels')}. Trusted samples leave the training, so "
             "they need a new stage 1: repeat that run's command with this flag and another --run_name."
         )
     if other:

@@ -10,7 +10,7 @@ from decentralized.storage.schema import LabelCheck, LabelReview, SampleCounts, 
 from decentralized.visualization.report.html_page import Cell, Commands, Picture, Review, Table, Text, number
 
 NEXT_STEP = "Then add this to the command that trained the run (with another run name, if it has one):"
-CAVEAT = "this is the model's estimate; it misses mistakes that many labels share, unless it learns from checked labels"
+CAVEAT = "this is the model's estimate; it misses mistakes that many labels share, unless it learns from trusted labels"
 
 
 def summarize_counts(counts: SampleCounts | None) -> list[Text]:

@@ -127,8 +127,8 @@ class Media(HeldData):
     def _describe_drawn_test(self, split_k: np.ndarray) -> str:
         """Return the note that says how many test samples were drawn."""
         return (
-            f"there is no test set: {(split_k == 'test').sum():,} of {len(split_k):,} {self.kind.many} are drawn "
-            "at random, the same in every run"
+            f"{(split_k == 'test').sum():,} of {len(split_k):,} {self.kind.many} are held out at random as the test "
+            "set, the same in every run"
         )
 
     def _add_owners(self, arrays: Arrays, rows_n: np.ndarray, rows_m: np.ndarray) -> Arrays:

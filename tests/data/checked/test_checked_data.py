@@ -66,7 +66,7 @@ def test_a_split_says_the_parts_and_unchecked_rows_never_judge(read):
     assert list_parts(data) == [{*range(30, 60), *range(70, 200)}, set(range(20)), set(range(20, 30))]
     labels = dict(zip(find_rows(data.sources), np.array(data.task.names)[data.targets_n], strict=True))
     assert [labels[row] for row in range(30, 60)] == TRUE[30:60].tolist() != TABLE.label[30:60].tolist()
-    assert any("10 unchecked validation or test samples neither train nor judge" in note for note in data.notes)
+    assert any("10 untrusted validation or test samples neither train nor judge" in note for note in data.notes)
 
 
 def test_a_sheets_split_wins_and_its_order_and_spelling_do_not_matter(read):
@@ -87,7 +87,7 @@ def test_val_declares_the_given_sets_checked(read):
 
 def test_a_class_that_only_checked_rows_have_is_added(read):
     data = read(check_rows(TABLE.replace("ant", "bee"), TRUE, 60), "expert")
-    assert data.task.names[-1] == "ant" and "only checked samples have the class ant;" in " ".join(data.notes)
+    assert data.task.names[-1] == "ant" and "only trusted samples have the class ant;" in " ".join(data.notes)
 
 
 def test_a_new_class_that_is_a_whole_number_is_written_like_the_others(read):
@@ -116,10 +116,10 @@ def test_files_are_checked_by_their_paths(tmp_path):
     (check_rows(TABLE, TRUE), "expert", make_sheet(range(9)), "could mean a column or a file"),
     (TABLE.assign(expert=""), "expert", None, "is empty"),
     (TABLE.assign(expert=TRUE), "expert", None, "none is left to train on"),
-    (check_rows(TABLE, TRUE).assign(split="train"), "expert", None, "too few checked samples can judge"),
+    (check_rows(TABLE, TRUE).assign(split="train"), "expert", None, "too few trusted samples can judge"),
     (check_rows(TABLE, np.full(200, "yes")), "expert", None, "are no classes of the data"),
     (TABLE.assign(label=TABLE.x), "val", None, "needs one class per sample"),
-    (TABLE, "s.csv", {"source": ["t.csv, line 2"], "checked": [""]}, "no checked label yet"),
+    (TABLE, "s.csv", {"source": ["t.csv, line 2"], "checked": [""]}, "no trusted label yet"),
     (TABLE, "s.csv", {"source": ["t.csv, line 2"], "label": ["ant"]}, "no column 'checked'"),
     (TABLE, "s.csv", {"source": ["t.csv, line 999"], "checked": ["ant"]}, "line 2: no sample is called"),
     (TABLE, "s.csv", {"source": ["t.csv, line 2"], "checked": ["bea e"]}, "are no classes|did you mean 'bee'"),
@@ -129,7 +129,7 @@ def test_files_are_checked_by_their_paths(tmp_path):
     (TABLE, "s.csv", make_sheet([0, 0], split=["val", "test"]), "differently"),
     (TABLE, "s.csv", make_sheet(range(9), split="tset"), "not train, val or test"),
     (TABLE, "s.csv", make_sheet(range(9), x=TABLE.x[1:10].tolist()), "The data have changed"),
-    (TABLE, "s.csv", make_sheet(range(9), label=TABLE.label[1:10].tolist()), "use the data that were checked"),
+    (TABLE, "s.csv", make_sheet(range(9), label=TABLE.label[1:10].tolist()), "the data that you have verified"),
 ])  # fmt: skip
 def test_what_does_not_fit_is_refused(read, table, checked, sheet, reason):
     with pytest.raises(UsageError, match=reason):

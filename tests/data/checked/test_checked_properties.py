@@ -85,7 +85,7 @@ def test_no_group_is_in_two_parts(layout, read):
     would_train = table.label.isin(CLASSES) & (table.expert == "") & (table.get("split", "train") == "train")
     leaves = would_train & table.patient.isin(val | test)
     assert set(table.index[would_train & ~leaves]) <= set(parts[0])
-    assert any(f"the training loses {leaves.sum()} unchecked rows" in note for note in data.notes)
+    assert any(f"the training loses {leaves.sum()} untrusted rows" in note for note in data.notes)
 
 
 @pytest.mark.ci_every(3)

@@ -82,7 +82,7 @@ def test_checked_labels_are_spelled_and_missing_as_cheap_ones_are(kind):
     checks = [f"Big {label}" for label in LABELS[:42]] + ["", "NA", "#NV"] * 6
     data = read(kind, "--checked_labels", "expert", label=[f"big_{label}" for label in LABELS], expert=checks)
     assert count_parts(data) == (18, 21, 21) and len(data.task.names) == 3
-    assert "count as missing, so their rows are unchecked (12)" in said(data)
+    assert "count as missing, so their rows are untrusted (12)" in said(data)
 
 
 @pytest.mark.parametrize("kind", ROWS)

@@ -68,7 +68,7 @@ def test_of_class_folders_alone_a_fifth_is_drawn(read):
     first, again = read(names, texts), read(names)
     assert Counter(first.targets_n.tolist()) == {0: 8, 1: 8} and Counter(first.test_targets_m.tolist()) == {0: 2, 1: 2}
     assert first.sources == again.sources and first.task.names == ("cat", "dog")
-    assert ["are drawn at random" in note for note in first.notes] == [True]
+    assert ["are held out at random" in note for note in first.notes] == [True]
     assert [note.partition(" (")[0] for note in first.skipped] == ["README.md"]
 
 

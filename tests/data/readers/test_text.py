@@ -153,7 +153,7 @@ def test_tables_hold_texts_labels_and_owners(tmp_path, kind):
         row = ROWS[int(words_of(arrays, i).split()[1])]
         assert words_of(arrays, i) == row["text"] and arrays.task.names[arrays.targets_n[i]] == row["label"]
         assert arrays.owners.names[arrays.owners.owner_n[i]] == row["author"]
-    assert any("6 of 30 texts are drawn" in note for note in arrays.notes)
+    assert any("6 of 30 texts are held out" in note for note in arrays.notes)
 
 
 @pytest.mark.parametrize("word", ["word ", "word, "])

@@ -53,7 +53,7 @@ def test_one_owners_picked_rows_teach_nothing_and_withhold_every_verdict(tmp_pat
     team, lines, simulated = prune_both(tmp_path, capsys, tables, "--epochs 4", RELABEL, "checked")
     for output in *lines, simulated:
         assert PICKED in output and "better than" not in output and "worse than" not in output
-    assert ["warning: the checked samples seem picked" in output for output in (simulated, *lines)] == [1, 1, 0, 0]
+    assert ["warning: the trusted samples seem picked" in output for output in (simulated, *lines)] == [1, 1, 0, 0]
     assert len(load(team.runs[0].path / RELABEL.name / "selection.json")["corrected"]) < 40
     assert ["another owner's" in output for output in lines] == [False, True, True]
     assert [PICKED in describe_result(run)[0][0] for run in team.runs] == [True, False, False]
@@ -78,7 +78,7 @@ ANIMALS = [make_animals(k, is_confused=False) for k in range(3)]
 @pytest.mark.parametrize("tables, pruning, sentences", [
     (list(map(make_noise, range(3))), Pruning("if", "0.5"), [NO_VERDICT]),
     (ANIMALS, Pruning("if", "0.016"), ["the shards are too small for 1.6 %"]),
-    (ANIMALS, Pruning("if", "0.5", True), [STILL_IN_WEIGHTS, "after so few steps", "any gain comes from scores"]),
+    (ANIMALS, Pruning("if", "0.5", True), [STILL_IN_WEIGHTS, "after so few steps", "not only from the scores"]),
     (ANIMALS, Pruning("if", "0.5", epochs=0.01), ["significantly worse than stage 1", "than with all samples: class"]),
 ], ids=["guessing", "tiny share", "continued", "worse"])  # fmt: skip
 def test_both_give_the_same_caveats(tables, pruning, sentences, tmp_path, capsys):

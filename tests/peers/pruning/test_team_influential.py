@@ -39,4 +39,4 @@ def test_the_owners_choose_as_one_call_on_all_their_arrays_would(tmp_path, monke
 
 def test_a_team_without_folds_keeps_the_cover(tmp_path, monkeypatch):
     _, lines, calls = prune_half(tmp_path, monkeypatch, checked=5)
-    assert not calls and any(line.startswith("triage kept a cover") for line in lines)
+    assert not calls and any(line.startswith("triage kept a representative subset") for line in lines)

@@ -125,7 +125,7 @@ def test_each_owner_corrects_its_labels_and_all_get_one_model(corrected):
         assert np.flatnonzero(before != after).tolist() == changed and len(changed) >= 12
         assert (before == of_control).all()
         assert EQUAL_STEPS in corrected.lines[k] and "random" not in corrected.lines[k]
-        assert "24 of the team's 54 test labels are unchecked" in corrected.lines[k]
+        assert "24 of the team's 54 test labels are untrusted" in corrected.lines[k]
         assert ("all of yours" in corrected.lines[k]) == (k == 2)
 
 
@@ -138,7 +138,7 @@ def test_the_new_model_opens_and_the_report_shows_it_with_the_pictures(team):
     assert all(f": {folder / name}" in lines[2] for name in ("cleaned.csv", "label_check.png", "loss.png"))
     assert "accuracy after correcting" in write_report(folder.parent).read_text()
     run = dl.open(folder)
-    assert "replacing wrong labels" in repr(run)
+    assert "relabelling" in repr(run)
     assert set(run.predict(sorted(team.paths[0].glob("test/ant/*")))) == {"ant"}
 
 

@@ -257,7 +257,7 @@ def test_scores_and_harm_equal_a_simulations_on_the_same_shards_and_folds(pruned
 
 def test_the_verdict_names_a_change_of_the_weights(pruned, tmp_path):
     team = train_team(tmp_path, [make_animals(k) for k in range(3)], f"{FLAGS} --worker_weights equal")
-    assert all(REWEIGHTED in text and "found nothing" not in text for text in prune(team)[0])
+    assert all(REWEIGHTED in text and "found none" not in text for text in prune(team)[0])
     assert not any(REWEIGHTED in text for text in pruned.lines)
 
 

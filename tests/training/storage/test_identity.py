@@ -371,7 +371,7 @@ def test_every_run_begins_and_ends_with_what_it_is(tmp_path, capsys):
     flags = [flag for flag in arguments(tmp_path) if flag != "--quiet"]
     assert main.main(flags) == 0
     first = capsys.readouterr().err.splitlines()[:7]
-    assert [line.split()[0] for line in first] == "trainings: data workers training steps skew model".split()
+    assert [line.split()[0] for line in first] == "plan: data workers training steps non-IID model".split()
     for words in ("300 training", "10 classes", "1 x 8 x 8", "4 with", "gossip (graph: ring)", "6 rounds", "mlp with"):
         assert words in "\n".join(first)
     record = summary(tmp_path / "run" / "stage1")
