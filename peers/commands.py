@@ -51,9 +51,9 @@ def write_key(asked: Namespace) -> None:
     key = make_key(asked.name, asked.address, asked.out)
     if is_new:  # so a key without a budget file has been parted from it
         BudgetFile(key_path).begin()
-    print(f"{path}.key stays on this machine")
+    print(f"{path}.key is your private key, and stays on this machine")
     reached = f"the others reach you at {key.card.address}" if key.card.address else "you only connect outwards"
-    print(f"{path}.card holds no secret: send it to the owner who makes the team file ({reached})")
+    print(f"{path}.card has your public key: send it to the owner who makes the team file ({reached})")
 
 
 def write_team(asked: Namespace) -> None:

@@ -100,7 +100,7 @@ def run_owners(folder: Path, words: str, killed: str | None = None) -> None:
             if killed and any((folder / killed).glob(f"results/*/journal/1/{2 * KILLED_AFTER + 1:08d}-0")):
                 processes[folder / killed].kill()
                 processes[folder / killed].wait()
-                print(f"\n{killed} is killed in the middle of the training, and types the same command again", end="")
+                print(f"\n{killed} is killed during the training, and resumes with the same command", end="")
                 processes[folder / killed], killed = start(killed), None
             time.sleep(0.05)
 

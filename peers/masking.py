@@ -74,8 +74,8 @@ def describe_masks(choice: bool | None, flags: Mapping[str, Any], skip_after: fl
         return "off: the owners do not average, and see each other's models only with 'score'"
     if choice:
         return (
-            f"on: the others see only each round's average. This sends {growth} times as many bytes, and no owner can "
-            "leave the run (to avoid both: --no-secure_aggregation)"
+            f"on: the others see only each round's average (secure aggregation). This sends {growth} times as many "
+            "bytes, and no owner can leave the run (to avoid both: --no-secure_aggregation)"
         )
     if choice is False:
         reason = "the team has chosen --no-secure_aggregation"

@@ -373,7 +373,7 @@ def describe_team(team: Team) -> list[str]:
     if terms.classes:
         words += ["--classes", *terms.classes]
     lines = [
-        f"team      {team.fingerprint} (compare this fingerprint once, by another channel)",
+        f"team      {team.fingerprint} (the team file's fingerprint: compare it once with the others, e.g. by phone)",
         f"owners    {', '.join(owners)}",
         f"flags     {show_text(join_words(words), 2000) or 'none'}",
     ]

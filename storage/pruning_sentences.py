@@ -387,13 +387,6 @@ def describe_missed_classes(names: Sequence[str], samples: str = "test sample") 
     return [f"the new model gets no {samples} of the {classes} right"] if names else []
 
 
-def describe_causes(selection: str | None) -> str:
-    """Return that the scores are not all that tells a pruning from a random one; empty where they are."""
-    if selection is None or get_selection_entry(selection).is_ranking:
-        return ""
-    return f"a gain over random may also come from {name_causes(selection)}; an experiment also tries random scores"
-
-
 def name_causes(selection: str) -> str:
     """Return what decides which samples a selection keeps, apart from the scores."""
     has_check = get_selection_entry(selection).has_label_check

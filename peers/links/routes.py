@@ -49,19 +49,19 @@ class Routes:
 def describe_routes(cards: Sequence[Card], me: int, without: frozenset[int] = frozenset()) -> list[str]:
     """Say whom an owner dials, who dials it, and through whom sealed messages go."""
     routes, name = Routes(cards, me, without), cards[me].name
-    lines = [f"{name} dials {_join([f'{cards[k].name} at {cards[k].address}' for k in routes.listeners])}."]
+    lines = [f"{name} connects to {_join([f'{cards[k].name} at {cards[k].address}' for k in routes.listeners])}."]
     if routes.callers:
         lines.append(f"{name} listens at {cards[me].address} for {routes.join_names(routes.callers)}.")
     else:
-        lines.append(f"Nobody dials {name}, so it opens no port.")
+        lines.append(f"Nobody connects to {name}, so it opens no port.")
     if distant := [k for k in routes.others if routes.keepers[k] not in (me, k)]:
         keeper = cards[routes.keepers[distant[0]]].name
         lines.append(
-            f"Messages to and from {routes.join_names(distant)} go through {keeper}, sealed: {keeper} cannot read "
+            f"Messages to and from {routes.join_names(distant)} go through {keeper}, encrypted: {keeper} cannot read "
             "them, but must be running."
         )
     if guests := [k for k in routes.callers if routes.list_guests(k)]:
-        lines.append(f"{name} relays the sealed messages between {routes.join_names(guests)}, which have no address.")
+        lines.append(f"{name} relays encrypted messages between {routes.join_names(guests)}, which have no address.")
     return lines
 
 

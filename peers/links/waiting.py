@@ -139,8 +139,8 @@ class Waiting:
             if routes.keepers[owner] == owner:
                 return f"it is not reachable at {keeper.address}"
             if presence.heard[owner] == -math.inf:
-                return f"it has not dialled {keeper.address}: if it is running, check that port and compare team files"
-            return f"it no longer dials {keeper.address}"
+                return f"it has not reached {keeper.address}: if it is running, check that port and compare team files"
+            return f"it no longer connects to {keeper.address}"
         if presence.withouts[owner] != routes.without:
             theirs, ours = routes.join_names(presence.withouts[owner]), routes.join_names(routes.without)
             return f"its --without names {theirs}, and this owner's names {ours}: all must name the same owners"

@@ -11,8 +11,6 @@ from decentralized.pruning.rules.triage import WRONG, place_influential
 from decentralized.storage.pruning_sentences import describe_verdict
 from decentralized.storage.run_result import Metric
 from tests.command import load, prune
-from decentralized.storage.pruning_sentences import describe_verdict
-from decentralized.storage.run_result import Metric
 from tests.pruning.tables import CLEAN, IDS
 
 SIZES = IDS + 1.0

@@ -112,7 +112,7 @@ def test_a_waiting_owner_says_for_whom_and_when_it_is_back(make_team):
     team.start(0)
     other = team.swap(0, 0, [1, 2])
     team.await_line(0, "lyon since")
-    team.await_line(1, "it has not dialled")
+    team.await_line(1, "it has not reached")
     team.start(2)
     wait_until(lambda: any("for lyon" in line and "at an earlier step" in line for line in team.lines[1]))
     assert team.run_step(0, [2]) == [[0, 1]] and task.result(PATIENCE) and other.result(PATIENCE)

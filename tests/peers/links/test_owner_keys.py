@@ -99,14 +99,14 @@ def test_files_of_the_wrong_kind_are_named(tmp_path):
 def test_routes_are_described():
     cards = [Card(name, f"{name}:1" if name in "bd" else None, "", "") for name in "abcd"]
     assert describe_routes(cards, 0, frozenset()) == [
-        "a dials b at b:1 and d at d:1.",
-        "Nobody dials a, so it opens no port.",
-        "Messages to and from c go through b, sealed: b cannot read them, but must be running.",
+        "a connects to b at b:1 and d at d:1.",
+        "Nobody connects to a, so it opens no port.",
+        "Messages to and from c go through b, encrypted: b cannot read them, but must be running.",
     ]
     assert describe_routes(cards, 3, frozenset({1})) == [
-        "d dials nobody.",
+        "d connects to nobody.",
         "d listens at d:1 for a and c.",
-        "d relays the sealed messages between a and c, which have no address.",
+        "d relays encrypted messages between a and c, which have no address.",
     ]
     with pytest.raises(UsageError, match="no owner that takes part has an address"):
         describe_routes(cards, 0, frozenset({1, 3}))
