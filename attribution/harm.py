@@ -221,7 +221,7 @@ def read_array(name: str, values: Array, shape: tuple[int | None, ...]) -> Tenso
     sizes = zip(shape, tensor.shape, strict=False)
     if tensor.dim() != len(shape) or any(wanted not in (None, size) for wanted, size in sizes):
         wanted = ", ".join("any" if size is None else str(size) for size in shape)
-        raise UsageError(f"the test for harmful samples needs {name} of the shape [{wanted}], not {list(tensor.shape)}.")
+        raise UsageError(f"the test for harmful samples needs {name} of shape [{wanted}], not {list(tensor.shape)}.")
     if not tensor.isfinite().all():
         raise UsageError(f"the test for harmful samples needs finite {name}.")
     return tensor

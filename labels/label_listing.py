@@ -185,8 +185,7 @@ def describe_counts(record: SampleRecord, methods: Sequence[str]) -> list[str]:
             continue
         line = describe_harmful_count(record, method)
         if not finds_harm_itself(method):
-            samples = count_noun(int(is_harmful_n.sum()), "lowest-scored sample")
-            line = f"with {spell_method(method)}, harm is ascribed to the {samples}, as many as IF finds harmful"
+            line += f"; by {spell_method(method)}, as many of the lowest-scored samples count as harmful"
         if both := count_harmful_and_wrong(record, method):
             line += f" ({both:,} both harmful and wrong)"
         lines.append(line)
@@ -198,7 +197,7 @@ def describe_wrong_count(record: SampleRecord) -> str:
     wrong, trained = int(record.judgement.is_wrong_m.sum()), int(record.is_wrong_n.sum())
     check = "pretrained judge" if record.judge else "label check"
     if not wrong:
-        return f"the {check} finds no wrong label, but it can miss systematic label noise"
+        return f"the {check} finds no wrong label, but it relies on predictions and can miss systematic label noise"
     in_training = "" if wrong == trained else f" ({trained:,} in training)"
     return f"the {check} finds {count_noun(wrong, 'probably wrong label')}{in_training}"
 
@@ -237,7 +236,7 @@ def describe_removal(
     if method:
         lines.append(describe_harmful_count(record, method))
     if method and not finds_harm_itself(method):
-        lines.append("with other scores than IF's, equally many samples count as harmful: those that score lowest")
+        lines.append("other methods take this number from IF, and count their own lowest-scored samples as harmful")
 
     staying = int(np.isin(unsound_ids, kept_ids).sum())
     has_both_kinds = bool(method and record.is_wrong_n.any())

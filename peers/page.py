@@ -213,8 +213,9 @@ def describe_scores(run: RunFolder) -> str:
     record = read_scores(run.locate_scores("cascade"))
     settings = record["settings"]
     line = (
-        f"cascade scores of your {len(record['scores']):,} training samples; a sample with a negative score has raised "
-        f"the {settings['options']['objective']} on the owners' validation samples"
+        f"cascade scores (derivatives through the whole training) of your {len(record['scores']):,} training samples; "
+        f"a sample with a negative score has raised the {settings['options']['objective']} on the owners' validation "
+        "samples"
     )
     if settings["without"]:
         line += f"; they are approximate, without {', '.join(settings['without'])}"

@@ -55,7 +55,7 @@ def train_and_compare(
     controls = controls or Controls(train_control(stage1, plans.random), train_control(stage1, plans.all_samples))
 
     # 2. Stage 2.
-    with within("stage 2"):
+    with within("retraining (stage 2)"):
         trained = train_by_plan(stage1, plan, reuse)
 
     # 3. The differences from stage 1 and from the controls. One counts if its 95 % interval excludes zero.

@@ -53,7 +53,7 @@ def compute_features(job: Job, name: str) -> Tensor:
     network.is_mixed = config.has_bfloat16_features
     if not config.quiet:
         _, _, height, width = network.body.processor.crop  # type: ignore[misc, union-attr]
-        say_once(f"the pretrained network that checks the labels (the judge) sees the images at {width}x{height} pixels")
+        say_once(f"the judge, a pretrained network that checks labels, sees the images at {width}x{height} pixels")
     tests = dataclasses.replace(network.samples, inputs_n=images.test_inputs_m, targets_n=images.test_targets_m)
 
     n = len(images.targets_n)

@@ -39,7 +39,14 @@ from decentralized.utils.digest import digest_json, digest_tensors
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.progress import bar
 from decentralized.utils.random import permutations, uniform
-from decentralized.utils.registry import BASELINES, INFLUENCE, RANDOM_SCORES, get_selection_entry, is_baseline, is_of_user
+from decentralized.utils.registry import (
+    BASELINES,
+    INFLUENCE,
+    RANDOM_SCORES,
+    get_selection_entry,
+    is_baseline,
+    is_of_user,
+)
 
 HARM_FOLDS = 50  # each costs a product with every sample's gradient
 

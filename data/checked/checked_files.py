@@ -49,7 +49,7 @@ def read_file_column(column: str, dataset_name: str, path: str | None, options: 
         if plain_name(cheap.column) == plain_name(column):
             raise UsageError(
                 f"{name_flag('checked_labels')} {column} is the column of labels in {table_file}: name the untrusted "
-                "labels with --label_column, or give the trusted ones as a CSV file with the columns source and checked."
+                "labels with --label_column, or give trusted ones as a CSV file with the columns source and checked."
             )
     rows = []
     for file in files:

@@ -82,7 +82,7 @@ def _check_parts(part_s: np.ndarray, has_groups: bool) -> None:
     flag = name_flag("checked_labels")
     if not set(JUDGES) <= set(part_s):
         if np.isin(part_s, JUDGES).sum() > 1 and has_groups:
-            raise UsageError(f"{flag}: too few groups have trusted rows to validate and to test: verify further groups.")
+            raise UsageError(f"{flag}: too few groups have trusted rows to validate and to test: verify more groups.")
         raise UsageError(
             f"{flag}: too few trusted samples can judge, since those marked train only get their label: mark a random "
             "sample of them val and test in the column split, or leave these cells empty."

@@ -84,8 +84,8 @@ def describe_shortage(validation: Validation, names: Sequence[str]) -> str:
         enough_N[enough_N.index(min(enough_N))] += 1
     missing_N = np.subtract(enough_N, validation.sizes_N)
     additions = ", ".join(f"{name} {missing}" for name, missing in zip(names, missing_N, strict=True) if missing)
-    kind = "checked" if validation.is_checked else "validation"
+    kind = "trusted" if validation.is_checked else "validation"
     return (
-        f"the test for harmful samples needs {FEWEST_FOLDS * FEWEST_HIDDEN} {kind} samples outside any one owner, {FEWEST_HIDDEN} "
-        f"in each fold, which takes {missing_N.sum()} more ({additions})"
+        f"the test for harmful samples needs {FEWEST_FOLDS * FEWEST_HIDDEN} {kind} samples outside any one owner, "
+        f"{FEWEST_HIDDEN} in each fold, which takes {missing_N.sum()} more ({additions})"
     )

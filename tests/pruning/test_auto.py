@@ -118,7 +118,7 @@ def test_an_experiment_has_both_controls_and_a_stage_is_replayed(confused, copy_
     results = copy_run(confused.folder).parent
     folder = prune(results, *PAIRS, *AUTO, "delete", "--train_ratio", "auto", "0.5", "--plots")
     table, log = capsys.readouterr()
-    assert log.count("IF finds") == log.count("with other scores than IF's") == 1
+    assert log.count("IF finds") == log.count("take this number from IF") == 1
     assert "share of the training samples kept" in table and "prunings, the retraining weights each worker" in table
     row = pd.read_csv(folder / "experiment/table.csv").set_index("kept").loc["auto"]
     assert row["IF (triage) mean"] > 0.05 + max(row["random mean"], row["random scores (triage) mean"])

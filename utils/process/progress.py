@@ -1,10 +1,10 @@
 """Progress bars with one look for all long work. Without a terminal, as in the logs of clusters, they are a line from
 time to time.
 
-    with within("run 3 of 25: cascade, 80 % kept"):
+    with within("pruning by IF, 80 % kept"):
         with bar(rounds, "gossip 8 workers", unit="round") as ticks: ...
 
-draws "run 3 of 25: cascade, 80 % kept: gossip 8 workers: 12 %|...".
+draws "pruning by IF, 80 % kept: gossip 8 workers: 12 %|...".
 """
 
 from __future__ import annotations

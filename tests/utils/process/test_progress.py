@@ -102,7 +102,7 @@ def test_the_seeds_are_counted(tmp_path, capsys, terminal):
     assert main_pruned.main([*words, "--pruning_algorithm", "random"]) == 0
     shown = capsys.readouterr().err
     for seed in (0, 1):
-        assert f"seed {seed} ({seed + 1} of 2): stage 2: gossip 4 workers" in shown
+        assert f"seed {seed} ({seed + 1} of 2): retraining (stage 2): gossip 4 workers" in shown
 
 
 # ---- evaluations ------------------------------------------------------------------------------------------------
