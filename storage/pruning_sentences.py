@@ -63,7 +63,7 @@ CONTINUED = "continued from stage 1"
 STILL_IN_WEIGHTS = (
     "removed samples still act through the weights: this neither deletes data, nor shows that the kept samples suffice"
 )
-LABELS_IN_WEIGHTS = "stage 2 began with the weights of stage 1, which were trained on the uncorrected labels"
+LABELS_IN_WEIGHTS = "the uncorrected labels still act through the weights that stage 2 took from stage 1"
 TOO_FEW_SEEDS = "two seeds are too few to tell"
 NO_VERDICT = "no verdict, because the model of stage 1 is no better than guessing"
 PICKED = "no verdict, because the trusted samples that validate and test seem picked, not drawn at random"

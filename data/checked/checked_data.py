@@ -120,7 +120,7 @@ def match_rows(data: Arrays, rows: Sequence[CheckedRow]) -> dict[int, CheckedRow
             )
         first = rows_by_place.setdefault(place, row)
         if len({(spell_loosely(one.checked), one.part, one.is_left_out) for one in (first, row)}) > 1:
-            raise UsageError(f"{row.where}: an earlier row gives {shortened(row.source)} another label: remove one.")
+            raise UsageError(f"{row.where}: an earlier row labels {shortened(row.source)} differently: remove one.")
     return rows_by_place
 
 
