@@ -78,7 +78,8 @@ def test_a_run_that_is_pruned_and_corrected_is_checked_once_and_has_one_count(ru
     for text in of_pruning, of_correction, report:
         assert all(words in text for words in expected)
     assert re.search(f"rule that decided: {'counted mistakes' if data == CHECKED else 'noise rates'}", report)
-    assert {path.name.split("-")[0] for path in tmp_path.glob("run/influence/*.safetensors")} == {"record", "cover"}
+    stored = {path.name.split("-")[0] for path in tmp_path.glob("run/influence/*.safetensors")}
+    assert stored == {"record", "cover", "table"}
 
 
 def test_the_stored_record_is_the_computed_one_and_a_damaged_one_is_replaced(run_command, tmp_path, monkeypatch):
