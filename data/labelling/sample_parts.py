@@ -117,7 +117,7 @@ def draw_test_samples(found: Found, kind: Kind, digest_k: np.ndarray, group_k: n
 def _say_drawn(found: Found, kind: Kind) -> str:
     count = sum(sample.part == "test" for sample in found.samples)
     fact = (
-        f"there is no test set: {count:,} of {len(found.samples):,} {kind.many} are drawn at random, the same in "
+        f"{count:,} of {len(found.samples):,} {kind.many} are held out at random as the test set, the same in "
         "every run"
     )
     return Note(f"{fact}; {kind.test_advice}", fact=fact)
@@ -146,7 +146,7 @@ def _check_classes(path: Path, found: Found, kind: Kind, in_folders: bool) -> No
             f"{kind.dataset}: these classes are missing in train or test of {path}: {listed(odd, most=10)}; "
             f"{kind.advice}"
         )
-    unlearned = [sample.file for sample in found.samples if sample.label not in train]
-    found.skipped += say_skipped(unlearned, "of a class without training files", f"{kind.many} of untrained classes")
+    untrained = [sample.file for sample in found.samples if sample.label not in train]
+    found.skipped += say_skipped(untrained, "of a class without training files", f"{kind.many} of untrained classes")
     found.samples = [sample for sample in found.samples if sample.label in train]
     found.notes += _say_untested(found, kind)
