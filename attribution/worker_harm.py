@@ -11,7 +11,10 @@ The score is a sum over two kinds of samples, and its interval allows for the ch
 A worker is harmful if its whole interval is below zero, and below what as many samples of the others score. The second
 condition spares the workers of an overfitted model, in which all data seem to harm.
 
-Legend: N workers, m training samples of one worker, G folds of the validation set.
+Validation samples that are drawn from an owner's rows share its mistakes, so only those of the others judge it. They
+have fewer of the classes that it specializes in, and right labels of these would seem to harm. Such classes do not count.
+
+Legend: N workers, m training samples of one worker, G folds of the validation set, C classes.
 """
 
 from __future__ import annotations
@@ -24,6 +27,7 @@ import numpy as np
 import scipy.stats
 
 LEVEL = 0.95  # of all workers' intervals together, so that more workers do not mean more accusations
+SMALLEST_SHARE = 2 / 3  # of a class among the judging samples, relative to its share of all validation samples
 COLUMNS = ("worker", "score", "low", "high", "is_harmful")
 
 
@@ -44,14 +48,20 @@ class WorkerVerdict(NamedTuple):
     is_harmful_N: np.ndarray
 
 
+def find_judged_classes(judging_C: np.ndarray, all_C: np.ndarray) -> np.ndarray:
+    """Return which classes [C] of a worker count, from the counts of the validation samples that judge it, and of all.
+    A class that they lack could only harm them."""
+    return (judging_C > 0) & (judging_C * all_C.sum() >= SMALLEST_SHARE * all_C * judging_C.sum())
+
+
 def sum_influences(by_sample_m: np.ndarray, by_fold_G: np.ndarray) -> WorkerSums:
     """Return a worker's sums. Both arrays add up to its score: over its samples, and over the folds."""
     variance = sum(len(parts) * parts.var(ddof=1) for parts in (by_sample_m, by_fold_G) if len(parts) > 1)
     return WorkerSums(float(by_sample_m.sum()), float(variance))
 
 
-def judge_workers(sums: Sequence[WorkerSums], sizes: Sequence[int], G: int) -> WorkerVerdict:
-    """Return the verdict on two or more workers, which have so many training samples."""
+def judge_workers(sums: Sequence[WorkerSums], sizes: Sequence[int], G: int | np.ndarray) -> WorkerVerdict:
+    """Return the verdict on two or more workers, which have so many training samples. ``G`` may differ by worker."""
     score_N = np.array([one.score for one in sums])
     error_N = np.sqrt([one.variance for one in sums])
     size_N = np.array(sizes)

@@ -19,6 +19,7 @@ import torch
 from torch import Tensor
 
 from decentralized.attribution.method import weigh_workers
+from decentralized.scoring.held_out_rows import find_judges, has_owned_validation
 from decentralized.scoring.stage1 import Stage1
 from decentralized.storage.run_files import read_record, write_json
 from decentralized.training.core.data_split import split_data
@@ -33,6 +34,7 @@ from decentralized.utils.digest import digest_json
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.progress import Progress, bar, ignored
 from decentralized.utils.random import derive_seed, permutations
+from decentralized.workers.evaluation import evaluate_rows
 from decentralized.workers.optimizers import state_size
 from decentralized.workers.worker_vision import Fleet
 
@@ -52,9 +54,23 @@ def train_replicas(job: Job, rounds: int, weights_Mn: Tensor, progress: Progress
     return fleet
 
 
-def measure_worker_losses(job: Job, rounds: int, weights_Mn: Tensor, progress: Progress = ignored) -> Tensor:
-    """Train in the same way, and return the validation loss [R] of every worker of every replica."""
-    return train_replicas(job, rounds, weights_Mn, progress).evaluate(job.samples, job.val_ids)["loss"].cpu()
+def measure_worker_losses(
+    job: Job, rounds: int, removed: Sequence[Sequence[int]], progress: Progress = ignored
+) -> Tensor:
+    """Train without each group of samples, and return the validation loss [R] of every worker of every replica."""
+    fleet = train_replicas(job, rounds, mask_samples(job.sample_weights_n, removed), progress)
+    if not has_owned_validation(job):
+        return fleet.evaluate(job.samples, job.val_ids)["loss"].cpu()
+    replicas = zip(fleet.rows_RD.split(fleet.num_workers), removed, strict=True)
+    return torch.cat([measure_judged_losses(job, rows_ND, torch.tensor(ids).long()) for rows_ND, ids in replicas])
+
+
+def measure_judged_losses(job: Job, rows_ND: Tensor, train_ids: Tensor) -> Tensor:
+    """Return each model's loss [N] on the validation samples that may judge the owners of these training samples."""
+    val_ids = job.val_ids[find_judges(job, train_ids)]
+    if len(val_ids) == 0:
+        return torch.full((len(rows_ND),), math.nan, dtype=torch.float64)
+    return evaluate_rows(job.engine, rows_ND, job.samples, val_ids)["loss"].cpu()
 
 
 def reseed_job(job: Job, repeat: int, kept_ids: Tensor | None = None) -> Job:
@@ -186,10 +202,10 @@ def run_retrainings(job: Job, work: dict[str, Any]) -> list[float | str]:
         if type(work["repeat"]) is not int:
             raise UsageError("the 'repeat' of retrainings is a whole number.")
         job = reseed_job(job, work["repeat"])
-    masks_Mn = mask_samples(job.sample_weights_n, work["removed"])
-    with bar(work["rounds"], f"{len(masks_Mn)} retrainings", "round", job.config.quiet) as ticks:
+    with bar(work["rounds"], f"{len(work['removed'])} retrainings", "round", job.config.quiet) as ticks:
         if work.get("is_by_worker"):
-            return to_json(measure_worker_losses(job, work["rounds"], masks_Mn, ticks.update).tolist())
+            return to_json(measure_worker_losses(job, work["rounds"], work["removed"], ticks.update).tolist())
+        masks_Mn = mask_samples(job.sample_weights_n, work["removed"])
         values_M = retrain(job, work["rounds"], masks_Mn, work["target"], ticks.update)
     return to_json(values_M.tolist())
 

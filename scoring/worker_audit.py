@@ -1,7 +1,8 @@
 """The truth about workers: train again without the data of each, and see what the others lose.
 
 A worker that is left out still averages with its neighbours. Its samples get the weight 0, so all batches stay the
-same. Their inputs still reach the statistics of BatchNorm.
+same. Their inputs still reach the statistics of BatchNorm. An owner's own validation rows do not count for it
+(held_out_rows.py).
 
     results/<run_name>/without_workers-*.json    each worker's validation loss after each retraining
 
@@ -10,6 +11,7 @@ Legend: N workers, M of them that are left out in turn, n samples.
 
 from __future__ import annotations
 
+import contextlib
 from collections.abc import Mapping, Sequence
 from typing import Any
 
@@ -17,23 +19,23 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from decentralized.scoring.retrain import StoredResults, choose_fleet_size, mask_samples, measure_worker_losses
+from decentralized.scoring.held_out_rows import has_owned_validation
+from decentralized.scoring.retrain import StoredResults, choose_fleet_size, measure_judged_losses, measure_worker_losses
 from decentralized.scoring.stage1 import Stage1
+from decentralized.scoring.worker_scores import judge_run
 from decentralized.storage.folder_reader import RunFolder
+from decentralized.utils.errors import UsageError
 from decentralized.utils.process.progress import bar
 from decentralized.utils.random import permutations
 from decentralized.utils.statistics import spearman
-from decentralized.workers.evaluation import evaluate_rows
 
 
 def audit_workers(stage1: Stage1, scores: Mapping[str, Tensor]) -> dict[str, Any] | None:
-    """Compare each method's sums of scores [n] with the truth. Of more workers than ``--audit_groups``, so many are
-    drawn. Return None for a single worker."""
-    config, shards = stage1.config, stage1.job.shards
+    """Compare each method's sums of scores [n] with the truth. Return None for a single worker."""
+    shards = stage1.job.shards
     if len(shards) == 1:
         return None
-    order_N = permutations(torch.tensor([len(shards)]), config.audit_seed, "audited workers")[0]
-    workers = sorted(order_N[: config.audit_groups].tolist())
+    workers = choose_audited(stage1)
     changes_MN = measure_removals(stage1, workers)
     actual_M = average_over_others(changes_MN, workers)
     ranked_M = np.where(np.isnan(actual_M), np.inf, actual_M)  # diverged: the worst that a removal can do
@@ -49,11 +51,23 @@ def audit_workers(stage1: Stage1, scores: Mapping[str, Tensor]) -> dict[str, Any
     }
 
 
+def choose_audited(stage1: Stage1) -> list[int]:
+    """Return at most ``--audit_groups`` workers: those that the verdict names, and others at random."""
+    config, N = stage1.config, len(stage1.job.shards)
+    workers = permutations(torch.tensor([N]), config.audit_seed, "audited workers")[0].tolist()
+    if config.audit_groups < N:
+        with contextlib.suppress(UsageError):  # there is no verdict
+            is_harmful_N = judge_run(stage1).is_harmful_N
+            workers.sort(key=lambda k: not is_harmful_N[k])
+    return sorted(workers[: config.audit_groups])
+
+
 def measure_removals(stage1: Stage1, workers: Sequence[int]) -> np.ndarray:
     """Return by how much each worker's validation loss rises without the data of each of these workers [M, N]."""
     config, job, rounds = stage1.config, stage1.job, stage1.run.rounds
     N = len(job.shards)
-    losses = StoredResults(stage1, "without_workers", {"rounds": rounds})
+    settings = {"rounds": rounds, "lacks_own_rows": True} if has_owned_validation(job) else {"rounds": rounds}
+    losses = StoredResults(stage1, "without_workers", settings)
     numbers_MN = N * torch.tensor(workers)[:, None] + torch.arange(N)  # of the stored losses
     parts = numbers_MN.split(choose_fleet_size(job, len(workers), config.memory_gb * 1e9))
     fleets = losses.list_missing([part.flatten().tolist() for part in parts])
@@ -67,13 +81,13 @@ def measure_removals(stage1: Stage1, workers: Sequence[int]) -> np.ndarray:
     with bar(len(fleets) * rounds, "audit: retraining without each worker", "round", config.quiet) as ticks:
 
         def retrain_here(numbers: list[int]) -> list[float]:
-            masks_Mn = mask_samples(job.sample_weights_n, list_removed(numbers))
-            return measure_worker_losses(job, rounds, masks_Mn, ticks.update).tolist()
+            return measure_worker_losses(job, rounds, list_removed(numbers), ticks.update).tolist()
 
         losses.compute("retrainings", fleets, describe_work, retrain_here, lambda _: ticks.update(rounds))
     without_MN = np.array([[losses.values[number] for number in numbers] for numbers in numbers_MN.tolist()])
-    full_N = evaluate_rows(job.engine, stage1.run.final(), job.samples, job.val_ids)["loss"]
-    return without_MN - full_N.cpu().numpy()
+    judged = workers if has_owned_validation(job) else workers[:1]  # else all have the same validation samples
+    full_MN = torch.stack([measure_judged_losses(job, stage1.run.final(), job.shards[j]) for j in judged])
+    return without_MN - full_MN.numpy()
 
 
 def average_over_others(changes_MN: np.ndarray, workers: Sequence[int]) -> np.ndarray:

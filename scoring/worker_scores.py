@@ -3,7 +3,8 @@
 A worker enters through the sum of its samples' gradients. So each validation sample can be a fold of its own, and all
 of it costs about as much as the IF scores.
 
-Legend: N workers, m training samples, v validation samples, A inputs of the last layer with its bias, C outputs.
+Legend: N workers, m training samples, k of one worker, v validation samples, j of them that judge that worker,
+A inputs of the last layer with its bias, C outputs.
 """
 
 from __future__ import annotations
@@ -16,15 +17,24 @@ from torch import Tensor, nn
 
 from decentralized.attribution import if_variants
 from decentralized.attribution.trajectory import LastLayer
-from decentralized.attribution.worker_harm import WorkerSums, WorkerVerdict, judge_workers, sum_influences
+from decentralized.attribution.worker_harm import (
+    WorkerSums,
+    WorkerVerdict,
+    find_judged_classes,
+    judge_workers,
+    sum_influences,
+)
 from decentralized.networks import head
+from decentralized.scoring.held_out_rows import find_judges, has_owned_validation
 from decentralized.scoring.stage1 import Stage1
+from decentralized.training.core.prepared_job import Job
 from decentralized.training.protocols import load_protocol
 from decentralized.utils.errors import UsageError
 from decentralized.utils.influence import load_curvature
 from decentralized.utils.process.progress import bar
 
 FEWEST_VALIDATION_SAMPLES = 25  # which a team needs too
+HUBER_LIMIT = 2  # medians of the absolute residuals, which for normal ones is the usual 1.345 standard deviations
 LARGEST_CURVATURE = 2**25  # floats; a pruning by another method must not wait minutes for IF
 
 
@@ -38,7 +48,13 @@ def judge_run(stage1: Stage1) -> WorkerVerdict:
     v = len(stage1.run.val_ids)
     if v < FEWEST_VALIDATION_SAMPLES:
         raise UsageError(f"it needs {FEWEST_VALIDATION_SAMPLES} validation samples, and there are {v}")
-    return judge_workers(sum_by_worker(stage1, "consensus"), stage1.run.shard_sizes_N.tolist(), G=v)
+    judges_N = np.array([int(find_judges(stage1.job, shard).sum()) for shard in stage1.job.shards])
+    if judges_N.min() < FEWEST_VALIDATION_SAMPLES:
+        raise UsageError(
+            f"it needs {FEWEST_VALIDATION_SAMPLES} validation samples outside any one owner, and there are "
+            f"{judges_N.min()}; raise --val_fraction"
+        )
+    return judge_workers(sum_by_worker(stage1, "consensus"), stage1.run.shard_sizes_N.tolist(), G=judges_N)
 
 
 def score_by_receiver(stage1: Stage1) -> np.ndarray:
@@ -77,7 +93,7 @@ def sum_by_worker(stage1: Stage1, target: str) -> list[WorkerSums]:
         raise UsageError("the last linear layer does not give the outputs of the network")
     solve = load_solver(layer)
     inputs_mA, inputs_vA = (add_bias(layer, features) for features in (layer.train_features, layer.val_features))
-    residuals_mC = layer.train_residuals.double() * find_counted(stage1).to(inputs_mA)[:, None] / len(inputs_mA)
+    residuals_mC = layer.train_residuals.double() * find_counted(job).to(inputs_mA)[:, None] / len(inputs_mA)
     residuals_vC = layer.val_residuals.double() / len(inputs_vA)
 
     scores_m = (inputs_mA @ solve(residuals_vC.T @ inputs_vA).T * residuals_mC).sum(1)
@@ -85,12 +101,28 @@ def sum_by_worker(stage1: Stage1, target: str) -> list[WorkerSums]:
         raise UsageError(if_variants.NOT_FINITE)
     worker_m = stage1.run.worker_of_n[job.train_ids].to(inputs_mA.device)
     sums = []
-    for k in range(len(job.shards)):
-        is_own_m = worker_m == k
-        direction_CA = solve(residuals_mC[is_own_m].T @ inputs_mA[is_own_m])
-        parts_v = (inputs_vA @ direction_CA.T * residuals_vC).sum(1)
-        sums.append(sum_influences(scores_m[is_own_m].cpu().numpy(), parts_v.cpu().numpy()))
+    for worker, shard in enumerate(job.shards):
+        is_own_m = worker_m == worker
+        inputs_kA, residuals_kC = inputs_mA[is_own_m], residuals_mC[is_own_m]
+        inputs_jA, residuals_jC, scores_k = inputs_vA, residuals_vC, scores_m[is_own_m]
+        if has_owned_validation(job):
+            is_judge_v = find_judges(job, shard).to(inputs_vA.device)
+            inputs_jA = inputs_vA[is_judge_v]
+            residuals_jC = layer.val_residuals.double()[is_judge_v] / len(inputs_jA)
+            if job.dataset.task.kind == "regression" and len(inputs_jA):
+                residuals_jC = clip_residuals(residuals_jC)
+            scores_k = (inputs_kA @ solve(residuals_jC.T @ inputs_jA).T * residuals_kC).sum(1)
+        direction_CA = solve(residuals_kC.T @ inputs_kA)
+        parts_j = (inputs_jA @ direction_CA.T * residuals_jC).sum(1)
+        sums.append(sum_influences(scores_k.cpu().numpy(), parts_j.cpu().numpy()))
     return sums
+
+
+def clip_residuals(residuals_jC: Tensor) -> Tensor:
+    """Return the residuals of Huber's loss, so that a few wrong targets among the judges cannot drown the others."""
+    sizes_jC = residuals_jC.abs().masked_fill(residuals_jC == 0, torch.nan)  # an unknown target has no residual
+    limit_C = HUBER_LIMIT * sizes_jC.nanmedian(0).values.nan_to_num()
+    return residuals_jC.clamp(-limit_C, limit_C)
 
 
 def load_solver(layer: LastLayer) -> Callable[[Tensor], Tensor]:
@@ -105,11 +137,14 @@ def add_bias(layer: LastLayer, features_mF: Tensor) -> Tensor:
     return nn.functional.pad(features_mF.double(), (0, int(layer.head.bias is not None)), value=1.0)
 
 
-def find_counted(stage1: Stage1) -> Tensor:
-    """Return which training samples [m] count. A class that the validation samples lack could only harm them."""
-    job = stage1.job
-    is_counted_m = job.sample_weights_n[job.train_ids] > 0
+def find_counted(job: Job) -> Tensor:
+    """Return which training samples [m] count: those with a weight, of a class that their worker's judges have."""
+    is_counted_n = job.sample_weights_n > 0
     if job.dataset.task.one_class:
-        labels_n = job.dataset.targets_n
-        is_counted_m &= torch.isin(labels_n[job.train_ids], labels_n[stage1.run.val_ids])
-    return is_counted_m
+        labels_n, C = job.dataset.targets_n, job.dataset.task.num_outputs
+        labels_v = labels_n[job.val_ids]
+        all_C = labels_v.bincount(minlength=C).numpy()
+        for shard in job.shards:
+            judging_C = labels_v[find_judges(job, shard)].bincount(minlength=C).numpy()
+            is_counted_n[shard] &= torch.from_numpy(find_judged_classes(judging_C, all_C))[labels_n[shard]]
+    return is_counted_n[job.train_ids]

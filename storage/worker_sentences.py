@@ -10,6 +10,7 @@ from decentralized.storage.sentences import shorten_name
 from decentralized.utils.wording import inflect_noun, spell_list
 
 MOST_NAMED = 10
+FEWEST_RANKED = 3  # the rank correlation of two workers is always 1 or -1
 
 
 def spell_workers(names: Sequence[str], noun: str = "worker") -> str:
@@ -41,8 +42,13 @@ def describe_removals(record: Mapping[str, Any], method_names: Sequence[str]) ->
         return []
     change, name = min(known)
     outcome = f"is lowest without {spell_workers([name])} ({change:+.3g})" if change < 0 else "never falls"
-    retrainings = f"{len(record['names'])} retrainings, each without one worker's data"
+    audited, workers = len(record["names"]), len(record["changes"][0])
+    retrainings = f"{audited} retrainings, each without one worker's data"
+    if audited < workers:
+        retrainings += f" ({audited} of {workers} workers; --audit_groups {workers} tries all)"
     lines = [f"{retrainings}: the others' validation loss {outcome}"]
+    if audited < FEWEST_RANKED:
+        return lines
     pairs = zip(method_names, record["correlations"].values(), strict=True)
     if correlations := [f"{method} {value:.2f}" for method, value in pairs if math.isfinite(value)]:
         lines.append(f"  rank correlation with the workers' summed scores: {'; '.join(correlations)}")

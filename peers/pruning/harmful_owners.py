@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import numpy as np
 
-from decentralized.attribution.worker_harm import list_verdict_rows
+from decentralized.attribution.worker_harm import find_judged_classes, list_verdict_rows
 from decentralized.peers.learning.team_job import TeamJob
 from decentralized.peers.pruning.team_influence import TeamInfluence
 from decentralized.peers.upgrade import is_older_team
@@ -37,8 +37,9 @@ def publish_harmful_owners(job: TeamJob, influence: TeamInfluence, is_picked: bo
 
 
 def find_tested(job: TeamJob, influence: TeamInfluence) -> np.ndarray:
-    """Return which samples [m] have a class that occurs in the team's validation set. Any other can only harm it."""
+    """Return which samples [m] have a class that the validation samples can judge."""
     labels_n = job.dataset.targets_n
     own_C = labels_n[job.val_ids][: influence.v].bincount(minlength=job.dataset.task.num_outputs)
-    counts_C = influence.pool.count([own_C.numpy()])
-    return counts_C[labels_n[job.train_ids].numpy()] > 0
+    all_C = influence.pool.count([own_C.numpy()])
+    judging_C = all_C if influence.validation.is_checked else all_C - own_C.numpy()
+    return find_judged_classes(judging_C, all_C)[labels_n[job.train_ids].numpy()]

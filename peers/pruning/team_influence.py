@@ -92,10 +92,14 @@ class TeamInfluence(harm.Team):
         inputs_vA, _ = harm.read_samples(self.layer_CA, layer.val_features[:v], layer.val_targets[:v])
         folds = self.deal_folds(v)
         members = (folds.own_v.to(inputs_vA.device) == fold for fold in range(folds.G))
-        gradients = self.add_gradients(layer.val_residuals[:v][is_in_v].T @ inputs_vA[is_in_v] for is_in_v in members)
+        own_gradients = [layer.val_residuals[:v][is_in_v].T @ inputs_vA[is_in_v] for is_in_v in members]
+        gradients, judges = self.add_gradients(own_gradients), folds.samples
+        if not self.validation.is_checked:  # the own samples share this owner's mistakes, and must not vouch for it
+            gradients = [total - own for total, own in zip(gradients, own_gradients, strict=True)]
+            judges -= v
         curvature = self.fit_curvature(self.layer_CA, inputs_mA, self.task.weights(layer.train_targets))
         influences_mG = harm.measure_fold_influences(curvature, gradients, inputs_mA, layer.train_residuals)
-        influences_mG *= is_tested_m[:, None] / (self.team_size * folds.samples)
+        influences_mG *= is_tested_m[:, None] / (self.team_size * judges)
         sums = self.pool.share([worker_harm.sum_influences(influences_mG.sum(1), influences_mG.sum(0))])
         return worker_harm.judge_workers([sums[k] for k in range(len(sizes))], sizes, folds.G)
 

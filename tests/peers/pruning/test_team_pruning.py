@@ -1,6 +1,7 @@
 """Real owners prune together. They are threads here; test_typed_commands.py runs the manual's example in processes."""
 
 import copy
+import dataclasses
 import json
 import shutil
 from collections import Counter
@@ -184,6 +185,21 @@ def test_all_owners_get_the_same_verdict_on_whose_data_harm(tmp_path):
     scores_n = score_samples("if", run)
     expected = [scores_n[shard].sum() for shard in run.job.shards]
     np.testing.assert_allclose(pd.read_csv(team.runs[0].worker_table_path).score, expected, rtol=1e-3)
+
+
+@pytest.mark.slow
+def test_drawn_validation_rows_do_not_vouch_for_their_owner(tmp_path):
+    tables = [make_animals(k, checked=0, is_confused=False) for k in range(3)]
+    tables[2]["label"] = np.roll(tables[2].label, 1)
+    team = train_team(tmp_path, tables, f"{FLAGS} --val_fraction 0.3")
+    lines, _ = prune(team, Pruning("if", "1"))
+    assert all("the data of owner lyon harm the others" in said for said in lines)
+    run = simulate(team)
+    job = run.job
+    others_ids = job.val_ids[: 30 + 27]
+    scores_n = score_samples("if", RecordedRun(dataclasses.replace(job, val_ids=others_ids), run.rounds))
+    score = pd.read_csv(team.runs[0].worker_table_path).score[2]
+    assert score == pytest.approx(float(scores_n[job.shards[2]].sum()), rel=1e-3)
 
 
 @pytest.mark.slow
