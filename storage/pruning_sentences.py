@@ -70,6 +70,11 @@ USE_PICKED = "mark these rows train in a column split, and also check a random s
 FURTHER_STEPS = "the further steps alone may explain a gain: remove --no-control to measure that"
 ONLY_CONTINUED = "nothing was removed, so no difference is due to the pruning"
 NOTHING_REMOVED = "no sample is measurably harmful or called wrong, so nothing was removed or trained again"
+NOBODY_DROPPED = "no worker was dropped, so nothing was trained again"
+WITHOUT_OWN_TESTS = (
+    "only the remaining owners' test samples count, since the others share the dropped labels' mistakes; if those "
+    "labels are right, the dropped owners may lose"
+)
 LOSS = Metric("loss", higher_is_better=False)
 NO_CHECK = "the samples were chosen without the label check"
 REWEIGHTED = "unlike in stage 1, workers are weighted by their samples: --worker_weights samples makes both alike"
@@ -159,8 +164,9 @@ def describe_kept(share: Share) -> str:
 
 
 def is_unchanged(record: Mapping[str, Any]) -> bool:
-    """Return whether ``auto`` has removed nothing in a comparison, so that stage 1 stands for stage 2."""
-    return bool(record.get("is_auto")) and record["runs"]["stage2"] == record["runs"]["stage1"]
+    """Return whether ``auto`` or ``--drop_workers`` has removed nothing, so that stage 1 stands for stage 2."""
+    may_find_nothing = bool(record.get("is_auto")) or record.get("algorithm") == DROP_WORKERS
+    return may_find_nothing and record["runs"]["stage2"] == record["runs"]["stage1"]
 
 
 def has_fallen_back(record: Mapping[str, Any]) -> bool:
@@ -224,7 +230,8 @@ def describe_verdict(record: Mapping[str, Any], metric: Metric, subject: str = "
     """
     subject = subject or SUBJECTS.get(record["algorithm"]) or f"pruning by {name_pruning(record)}"
     if is_unchanged(record):
-        return "\n  ".join([f"{subject}: {NOTHING_REMOVED}", *_describe_missing_evidence(record)])
+        finding = NOBODY_DROPPED if record["algorithm"] == DROP_WORKERS else NOTHING_REMOVED
+        return "\n  ".join([f"{subject}: {finding}", *_describe_missing_evidence(record)])
     fallback = _describe_fallback(record)
     if record.get("has_picked_checks"):
         return "\n  ".join([f"{subject}: {PICKED}", USE_PICKED, *fallback])
@@ -315,6 +322,8 @@ def _has_same_samples(record: Mapping[str, Any]) -> bool:
 def _list_caveats(record: Mapping[str, Any]) -> list[str]:
     """Return what the result hides, and what else than the pruning may explain it."""
     caveats = describe_missed_classes(record.get("missed_classes") or ())
+    if record.get("lacks_own_tests"):
+        caveats.append(WITHOUT_OWN_TESTS)
     if record.get("is_distilled"):
         caveats.append(STILL_ACTING)
     if record.get("removed_by"):

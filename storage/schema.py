@@ -165,6 +165,7 @@ class Comparison(TypedDict):
     is_continued: bool | None
     is_auto: bool | None
     is_reweighted: bool | None
+    lacks_own_tests: bool | None  # its results are without the test samples of the dropped owners
     check_failure: str | None
     no_harm: list[str] | None
     is_by_magnitude: bool | None  # the negated scores would keep the same samples

@@ -135,7 +135,7 @@ def merge_refits(records: Sequence[dict[str, Any]]) -> dict[str, Any]:
 def merge_conditions(records: Sequence[dict[str, Any]]) -> dict[str, Any]:
     """Return what the comparisons of several seeds say of how samples were selected and trained on."""
     of_all = "selection models is_distilled is_centred is_continued is_auto is_reweighted check_failure".split()
-    of_all += ["control_flags", "triage"]
+    of_all += ["control_flags", "triage", "lacks_own_tests"]
     merged = {name: one[name] for one in reversed(records) for name in of_all if name in one}
     if judged := [one for one in records if "judge" in one]:
         merged["judge"] = judged[0]["judge"]

@@ -14,6 +14,7 @@ Real owners carry out that plan in peers/pruning/. A simulation does so here:
     folders.py           the name of its folder, and when a stored training is used again
     stage2_run.py        its training
     stage_comparison.py  stage 2 against stage 1 and its controls; losing_groups.py: classes and workers that lost
+    remaining_tests.py   the test samples that count after --drop_workers
     sample_results.py    the losses and hits of their models on single samples
     score_control.py     the command that shows what the scores alone gain
 """

@@ -33,6 +33,7 @@ from decentralized.pruning.stage2.stage2_record import (
 from decentralized.pruning.stage2.stage2_settings import list_settings, read_basis
 from decentralized.scoring.stage1 import FinishedRun, Stage1
 from decentralized.storage.folder_reader import RunFolder
+from decentralized.storage.pruning_sentences import DROP_WORKERS
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.registry import Share
 
@@ -44,7 +45,7 @@ class TrainingPlan(Training):
     run_dir: Path
     record: dict[str, Any]  # the entry ``pruning`` of its config.json
     files: Mapping[str, str | bytes]  # its data as the contents of files, by their flags
-    is_needless: bool = False  # auto removes nothing, so stage 1 stands for it
+    is_needless: bool = False  # auto or --drop_workers removes nothing, so stage 1 stands for it
     settings: Mapping[str, Any] = field(default_factory=dict)  # that replace those of stage 1
 
 
@@ -90,7 +91,10 @@ def complete_plan(
     """Plan the training that a record describes, and give it this place."""
     basis = read_basis(stage1)
     training = plan_stage2(basis, data, is_uneven=is_weighted_by_samples(stage1, record))
-    is_needless = bool(record.get("is_auto")) and record["ratio"] == 1 and can_stage1_stand_in(basis, data.origin)
+    has_found_nothing = bool(record.get("is_auto")) and record["ratio"] == 1
+    if data.origin.method == DROP_WORKERS and data.kept_ids is not None:
+        has_found_nothing = len(data.kept_ids) == len(stage1.job.train_ids)
+    is_needless = has_found_nothing and can_stage1_stand_in(basis, data.origin)
     settings = list_settings(stage1, record.get("ratio", 1.0), training.course)
     return TrainingPlan(data, training.course, training.worker_weights, run_dir, record, files, is_needless, settings)
 

@@ -25,6 +25,7 @@ from decentralized.pruning.stage2.fallback import should_fall_back
 from decentralized.pruning.stage2.folders import comparison_name, find_stage2, label_judge
 from decentralized.pruning.stage2.losing_groups import find_losers, list_missed_classes
 from decentralized.pruning.stage2.paired_results import compare
+from decentralized.pruning.stage2.remaining_tests import ALL_TESTS, Tests, find_remaining_tests, retest
 from decentralized.pruning.stage2.sample_results import (
     compare_losses,
     measure_test_losses,
@@ -44,11 +45,18 @@ from decentralized.scoring.own_methods import describe_formula
 from decentralized.scoring.reliability import doubt_pruning_scores
 from decentralized.scoring.stage1 import FinishedRun, Stage1
 from decentralized.storage.folder_reader import RunFolder
-from decentralized.storage.pruning_sentences import UNSCORED, describe_verdict, has_joint_causes, is_unchanged
+from decentralized.storage.pruning_sentences import (
+    DROP_WORKERS,
+    UNSCORED,
+    describe_verdict,
+    has_joint_causes,
+    is_unchanged,
+)
 from decentralized.storage.run_files import read_partition, read_predictions, read_result, write_json
 from decentralized.storage.run_result import BESIDE, Interval, Metric, Result
 from decentralized.training.measuring.final_result import measure_lead
 from decentralized.training.measuring.guessing import is_guessing
+from decentralized.utils.config.pruning_flags import HARMFUL
 from decentralized.utils.errors import UsageError
 from decentralized.utils.registry import AUTO, RANDOM_SCORES, Share
 from decentralized.utils.user_code import is_own, short
@@ -69,22 +77,27 @@ def compare_stages(
 
     ``stage2`` and the controls are each a summary and a folder. ``random`` was pruned at random, and ``equal_steps``
     trained on all samples for as many steps as stage 2."""
-    summary, run_dir = stage2
+    tests = find_remaining_tests(stage1, stage2[1]) if method == DROP_WORKERS else ALL_TESTS
+    summary, run_dir = retest(stage1, stage2, tests)
+    before, _ = retest(stage1, (stage1.summary, stage1.run_dir), tests)
     control, control_dir = random
+    if control and control_dir:
+        control, _ = retest(stage1, (control, control_dir), tests)
+    equal_steps = equal_steps and retest(stage1, equal_steps, tests)
     task = stage1.job.dataset.task
-    before = stage1.summary
     difference = _subtract_summaries(task, summary, before)
     if run_dir != stage1.run_dir and resolve_course(stage1).is_continued:  # its time comes on top of stage 1's
         difference["seconds"] = summary["seconds"]
-    predictions = read_both_predictions(task, stage1.run_dir, run_dir)
+    predictions = read_both_predictions(task, stage1.run_dir, run_dir, tests)
     over_stage1 = predictions and compare_predictions(task, *predictions)
-    over_random = None if control_dir is None else measure_difference(task, run_dir, control_dir)
-    over_equal_steps = equal_steps and measure_difference(task, run_dir, equal_steps[1])
+    over_random = None if control_dir is None else measure_difference(task, run_dir, control_dir, tests)
+    over_equal_steps = equal_steps and measure_difference(task, run_dir, equal_steps[1], tests)
     unpruned = equal_steps if stage1.config.has_other_network else (before, stage1.run_dir)
     losers = []
     if unpruned:
-        paired = predictions if unpruned[1] == stage1.run_dir else read_both_predictions(task, unpruned[1], run_dir)
-        targets_m = stage1.job.dataset.test_targets_m.numpy()
+        is_stage1 = unpruned[1] == stage1.run_dir
+        paired = predictions if is_stage1 else read_both_predictions(task, unpruned[1], run_dir, tests)
+        targets_m = stage1.job.dataset.test_targets_m.numpy()[tests]
         losers = find_losers(unpruned[0], summary, task.names, targets_m, paired[1:] if paired else ())
     record: dict[str, Any] = {
         "algorithm": method,
@@ -116,6 +129,8 @@ def compare_stages(
     if record["ratio"] == AUTO:
         samples, kept = record["saved"]["samples"]
         record |= {"ratio": kept / samples, "is_auto": True}
+    if tests is not ALL_TESTS:
+        record["lacks_own_tests"] = True
     if record["ratio"] == 1:
         record.pop("is_distilled", None)
     worker_weights = stage1.config.worker_weights, RunFolder(run_dir).read_setup()["config"].get("worker_weights")
@@ -126,7 +141,7 @@ def compare_stages(
         record["runs"]["equal_steps"] = [_name_stage(equal_steps[1], stage1.folder)]
     if unpruned and task.metric.higher_is_better:  # an error or a perplexity is a loss itself
         may_fall_back = ratio == AUTO and method not in (*UNSCORED, RANDOM_SCORES)  # a control shows what chance does
-        record |= compare_models(stage1, unpruned, stage2, may_fall_back)
+        record |= compare_models(stage1, unpruned, stage2, may_fall_back, tests)
     if isinstance(stage1, Stage1) and method not in UNSCORED and ratio != 1:
         record |= list_rules(stage1, [str(stage1.config.prunes_by)], [ratio])
         record |= explain_missing_harm(stage1, method, ratio)
@@ -139,9 +154,9 @@ def compare_stages(
     record |= describe_judging(stage1, method, ratio)
     if "judge" in record and method not in UNSCORED:
         record["removed_by"] = count_removers(stage1, run_dir)
-    if missed := list_missed_classes(summary):
+    if missed := list_missed_classes(stage2[0]):
         record["missed_classes"] = missed
-    if is_guessing(stage1.job.dataset, before):
+    if is_guessing(stage1.job.dataset, stage1.summary):
         record["is_guessing"] = True
     if has_picked_checks(prepare_check(stage1)):
         record["has_picked_checks"] = True
@@ -150,7 +165,9 @@ def compare_stages(
     return record
 
 
-def compare_models(stage1: FinishedRun, unpruned: Trained, stage2: Trained, may_fall_back: bool) -> dict[str, Any]:
+def compare_models(
+    stage1: FinishedRun, unpruned: Trained, stage2: Trained, may_fall_back: bool, tests: Tests
+) -> dict[str, Any]:
     """Return the change of the test loss from the same network on all samples, and whether stage 2 gives way to it."""
     if stage2[1] == unpruned[1]:
         return {"test_losses": [stage2[0]["test_loss"]] * 2}
@@ -161,7 +178,7 @@ def compare_models(stage1: FinishedRun, unpruned: Trained, stage2: Trained, may_
             raise
         warnings.warn(f"the test losses are not compared: {error}", stacklevel=2)
         return {}
-    entries = compare_losses(measure_test_losses(before), measure_test_losses(after))
+    entries = compare_losses(measure_test_losses(before)[tests], measure_test_losses(after)[tests])
     if may_fall_back and should_fall_back(sums := validate_stages(before, after)):
         entries["fallbacks"] = 1
         entries["validation_losses"] = [sums.stage1_loss / sums.samples, sums.stage2_loss / sums.samples]
@@ -191,6 +208,8 @@ def _name_stage(stage: Path, folder: Path) -> str:
 
 def locate_compared(folder: Path, record: dict[str, Any]) -> Path:
     """Return the folder that a comparison is named after. It does not exist where ``auto`` has removed nothing."""
+    if is_unchanged(record) and record["algorithm"] == DROP_WORKERS:
+        return RunFolder(folder).locate_stage2(f"without_{HARMFUL}").path
     if is_unchanged(record):
         path = find_stage2(folder, record["algorithm"], AUTO, folds=record["folds"])
         return path.with_name(path.name + label_judge(record.get("judge", "")))
@@ -223,10 +242,10 @@ def describe_training_change(stage1: FinishedRun) -> dict[str, Any]:
     return changes
 
 
-def measure_difference(task: Task, run_dir: Path, other_dir: Path) -> Interval | None:
+def measure_difference(task: Task, run_dir: Path, other_dir: Path, tests: Tests = ALL_TESTS) -> Interval | None:
     """Return the first metric of one run minus that of another, with an interval over the test samples; None where
     their predictions cannot be compared."""
-    predictions = read_both_predictions(task, other_dir, run_dir)
+    predictions = read_both_predictions(task, other_dir, run_dir, tests)
     return predictions and compare_predictions(task, *predictions)
 
 
@@ -238,7 +257,7 @@ def compare_predictions(task: Task, targets_m: np.ndarray, other_m: np.ndarray, 
     return compare(new, other)["is_right"]
 
 
-def read_both_predictions(task: Task, run_dir: Path, other_dir: Path) -> Predictions | None:
+def read_both_predictions(task: Task, run_dir: Path, other_dir: Path, tests: Tests = ALL_TESTS) -> Predictions | None:
     """Return the targets of the test samples and what each run predicts. Return None where a run did not record its
     predictions (an older version made it), and with a warning where they are damaged."""
     if not all(RunFolder(folder).predictions_path.exists() for folder in (run_dir, other_dir)):
@@ -250,7 +269,7 @@ def read_both_predictions(task: Task, run_dir: Path, other_dir: Path) -> Predict
         return None
     if not np.array_equal(targets_m, others_m, equal_nan=targets_m.dtype.kind == "f"):
         return None
-    return targets_m, a_m, b_m
+    return targets_m[tests], a_m[tests], b_m[tests]
 
 
 def read_sound_predictions(task: Task, run_dir: Path) -> tuple[np.ndarray, np.ndarray]:

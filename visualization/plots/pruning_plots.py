@@ -192,6 +192,8 @@ def _row(name: str, record: Comparison, key: str, look: dict[str, Any], starts_g
         record = record | {"over_equal_steps": record["over_stage1"]}  # stage 1 itself has as many steps
     if record.get("models"):  # the samples are judged within one network
         record = record | {"over_stage1": record.get("over_equal_steps")}
+    if record.get("lacks_own_tests"):
+        name += ", tested on the remaining owners"
     over = [record.get(over) if key == "stage2" else None for over in BASELINES]
     if pruning_sentences.has_too_few_seeds(record):  # the interval would be many times as wide as all differences
         over = [None if estimate is None else np.array([estimate[0], np.nan, np.nan]) for estimate in over]
@@ -203,7 +205,9 @@ def _row(name: str, record: Comparison, key: str, look: dict[str, Any], starts_g
 
 def _final(record: Comparison, key: str) -> Final:
     """The recorded figures of a stage; those of accuracy with their interval, where its predictions are there."""
-    interval = load_final(record["runs"][key], Measure.wrap(record["metric"])).interval
+    interval = None  # that of the run is over all test samples
+    if not record.get("lacks_own_tests"):
+        interval = load_final(record["runs"][key], Measure.wrap(record["metric"])).interval
     begun = [stage for stage in record["runs"][key] if RunFolder(stage).has_metrics]  # perhaps anew since the record
     return Final(record["figures"][key], interval, StageGroup(begun).describe_progress())
 

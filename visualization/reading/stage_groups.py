@@ -102,15 +102,15 @@ def group_stages(folder: PathLike) -> dict[str, StageGroup]:
     found: dict[str, list[Path]] = {}
     for stage in (stage for run in runs for stage in stages_of(run)):
         found.setdefault(RunFolder(stage).stage_name, []).append(stage)
-    for name in [name for name in found if "_auto" in name]:
+    for name in [name for name in found if "_auto" in name or "_without_harmful" in name]:
         found[name] += [stage.path for stage in list_unpruned_seeds(Path(folder), name)]
     names = sorted(found, key=lambda name: (not RunFolder(name).is_stage1, name))
     return {name: StageGroup(found[name], len(runs) - len(found[name])) for name in names}
 
 
 def list_unpruned_seeds(folder: Path, stage_name: str) -> list[RunFolder]:
-    """Return stage 1 of the seeds in which ``auto`` has removed nothing, so that it stands for this stage 2."""
-    pruning = glob.escape(stage_name.removeprefix("stage2_").removesuffix("_continued"))
+    """Return stage 1 of the seeds in which nothing was removed, so that it stands for this stage 2."""
+    pruning = glob.escape(stage_name.removeprefix("stage2_").removesuffix("_continued").removesuffix("_random"))
     if pruning.startswith("random_auto"):  # a control has no comparison of its own
         pruning = "*_auto*"
     stages = []
