@@ -28,7 +28,7 @@ from decentralized.pruning.choosing.kept_samples import select_kept_samples
 from decentralized.pruning.choosing.ratio_choice import choose_ratio
 from decentralized.pruning.jobs.correcting import clean_labels
 from decentralized.pruning.jobs.dropped_workers import drop_workers
-from decentralized.pruning.jobs.inspections import check_command, inspect_stage1
+from decentralized.pruning.jobs.inspections import check_command, inspect_stage1, introduce_training
 from decentralized.pruning.jobs.publishing import publish_run
 from decentralized.pruning.jobs.scoring_only import print_stage1
 from decentralized.pruning.jobs.seed_loop import run_seeds
@@ -36,7 +36,6 @@ from decentralized.pruning.retraining import train_and_compare
 from decentralized.pruning.stage2.stage2_record import Origin, Stage2
 from decentralized.scoring.audit import print_flipped_labels
 from decentralized.scoring.method_limits import needs_training
-from decentralized.scoring.reliability import introduce_pruning
 from decentralized.scoring.score_cache import load_pruning_scores
 from decentralized.scoring.stage1 import open_stage1, run_stage1
 from decentralized.storage.stopwatch import time_command
@@ -66,7 +65,7 @@ def run(config: PruningConfig) -> dict[str, Any]:
     check_command(config)
 
     # 1. Stage 1: train on all samples, or open that run if it is finished.
-    stage1 = open_stage1(config, introduce_pruning, is_replayed=needs_training(config))
+    stage1 = open_stage1(config, introduce_training, is_replayed=needs_training(config))
     results = inspect_stage1(stage1)  # --audit, --edges and --explain
     if config.drop_workers:
         results |= drop_workers(stage1)

@@ -44,6 +44,15 @@ def drop_other_jobs(flags: Mapping[str, Any], *own_jobs: str) -> dict[str, Any]:
     return {name: value for name, value in flags.items() if name not in dropped}
 
 
+def refuse_target(flags: Mapping[str, Any]) -> None:
+    """Refuse the choice of a model in a call that scores workers."""
+    if flags.get("target") not in (None, "nodes", "consensus"):
+        raise UsageError(
+            "target= does not apply: judge_workers() uses the averaged model, and worker_influence() has a column for "
+            "the model of each worker."
+        )
+
+
 def make_arguments(settings: Mapping[str, Any], config_class: type[Config]) -> list[str]:
     """Return keyword arguments as the words of a command line."""
     types = {field.name: str(field.type) for field in dataclasses.fields(config_class)}

@@ -26,7 +26,7 @@ from decentralized.api.inputs.new_inputs import find_files, find_texts, list_inp
 from decentralized.api.inputs.query_labels import number_labels, split_labels
 from decentralized.api.inputs.user_data import GivenData, read_names
 from decentralized.api.inputs.user_series import forecast_series
-from decentralized.api.keywords import drop_other_jobs, make_arguments, name_keywords
+from decentralized.api.keywords import drop_other_jobs, make_arguments, name_keywords, refuse_target
 from decentralized.api.own_ideas import ask_for_explanation, ask_for_method, name_method, register_ideas
 from decentralized.api.own_student import check_student_inputs, record_student
 from decentralized.api.stored_answers import check_answers
@@ -400,6 +400,7 @@ class Run:
         ``score`` is the sum of the IF scores of its samples, and ``low`` and ``high`` are the ends of its interval.
         ``is_harmful`` is the verdict. Raises UsageError with the reason if there can be none.
         """
+        refuse_target(flags)
         with self._opened(ask_for_method("if", drop_other_jobs(flags)), is_replayed=False) as stage1:
             columns = list_worker_names(stage1), *load_worker_verdict(stage1)
         return pd.DataFrame(dict(zip(COLUMNS, columns, strict=True)))
@@ -409,6 +410,7 @@ class Run:
 
         A negative number means harm. Each column costs as much as the IF scores.
         """
+        refuse_target(flags)
         with self._opened(ask_for_method("if", drop_other_jobs(flags)), is_replayed=False) as stage1:
             names = list_worker_names(stage1)
             scores_NN = score_by_receiver(stage1)

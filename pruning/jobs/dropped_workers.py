@@ -21,7 +21,8 @@ from decentralized.scoring.stage1 import Stage1
 from decentralized.storage.folder_reader import RunFolder
 from decentralized.storage.pruning_sentences import DROP_WORKERS
 from decentralized.storage.worker_sentences import spell_workers
-from decentralized.utils.config.pruning_flags import HARMFUL
+from decentralized.training.core.prepared_job import Job
+from decentralized.utils.config.pruning_flags import HARMFUL, PruningConfig
 from decentralized.utils.digest import digest_json
 from decentralized.utils.errors import UsageError, show_text
 
@@ -31,13 +32,10 @@ MOST_IN_NAME = 6  # workers that the name of a folder lists
 def drop_workers(stage1: Stage1) -> dict[str, Any]:
     """Train stage 2 without the workers that the flag names. Return the comparison under its name, if there is one."""
     names = list_worker_names(stage1)
-    if stage1.config.drop_workers == (HARMFUL,):
-        workers, label = find_harmful_workers(stage1), HARMFUL
-    else:
-        workers = sorted({find_worker(word, names) for word in stage1.config.drop_workers})
+    if workers := find_named_workers(stage1.config, stage1.job):
         label = "_".join(map(str, workers)) if len(workers) <= MOST_IN_NAME else digest_json(workers)[:8]
-    if len(workers) == len(names):
-        raise UsageError("--drop_workers names all workers: keep at least one.")
+    else:
+        workers, label = find_harmful_workers(stage1), HARMFUL
     if workers:
         print(f"stage 2 lacks the data of {spell_workers([names[k] for k in workers])}")
     elif not RunFolder(stage1.folder).is_seed:  # a comparison over seeds needs every seed
@@ -46,6 +44,22 @@ def drop_workers(stage1: Stage1) -> dict[str, Any]:
         print(f"model: {stage1.run_dir}")
         return {}
     return {"comparison": train_and_compare(stage1, plan_without(stage1, workers, label))}
+
+
+def find_named_workers(config: PruningConfig, job: Job) -> list[int]:
+    """Return the workers that the flag itself names. This needs no training, so a bad name is refused before one."""
+    N = len(job.shards)
+    if config.drop_workers and N == 1:
+        raise UsageError("--drop_workers needs at least two workers, and this run has one: remove the flag.")
+    if config.drop_workers == (HARMFUL,):
+        return []
+    names = [str(k) for k in range(N)]
+    if job.owners is not None and job.dataset.owners is not None:
+        names = [f"{k} {job.dataset.owners.names[g]}" for k, g in enumerate(job.owners)]
+    workers = sorted({find_worker(word, names) for word in config.drop_workers})
+    if len(workers) == N:
+        raise UsageError("--drop_workers names all workers: keep at least one.")
+    return workers
 
 
 def plan_without(stage1: Stage1, workers: Sequence[int], label: str) -> Stage2:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from decentralized.pruning.jobs import prune
+from decentralized.pruning.jobs.dropped_workers import find_named_workers
 from decentralized.pruning.stage2.folders import check_stage2
 from decentralized.scoring import audit, edges, explain, reliability
 from decentralized.scoring.stage1 import FinishedRun, Stage1
@@ -12,6 +13,7 @@ from decentralized.storage import score_sentences
 from decentralized.storage.folder_reader import RunFolder
 from decentralized.storage.run_result import Result
 from decentralized.storage.stopwatch import AUDITING, count_time
+from decentralized.training.core.prepared_job import Job
 from decentralized.training.train_alone import train_baselines
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.visualization.reading.alone_comparison import choose_comparison, describe_alone_comparison
@@ -21,6 +23,12 @@ def check_command(config: PruningConfig) -> None:
     """Refuse what would otherwise fail only after stage 1."""
     check_stage2(config)
     explain.check_queries(config.explain)
+
+
+def introduce_training(config: PruningConfig, job: Job) -> None:
+    """Refuse and warn before stage 1 trains, once its workers are known."""
+    find_named_workers(config, job)
+    reliability.introduce_pruning(config, job)
 
 
 def inspect_stage1(stage1: Stage1) -> dict[str, Any]:

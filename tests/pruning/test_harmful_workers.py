@@ -6,9 +6,10 @@ import pytest
 
 import decentralized as dl
 from decentralized import main_pruned
-from decentralized.attribution.worker_harm import WorkerSums, judge_workers, sum_influences
+from decentralized.attribution.worker_harm import WorkerSums, find_judged_classes, judge_workers, sum_influences
 from decentralized.pruning.jobs.dropped_workers import find_worker
 from decentralized.storage.run_files import read_partition
+from decentralized.storage.worker_sentences import describe_removals
 from decentralized.utils.errors import UsageError
 from decentralized.visualization.plots.figures import list_figures
 from decentralized.visualization.report import write_report
@@ -40,6 +41,18 @@ def test_a_few_samples_do_not_make_a_worker_harmful():
         assert verdict.is_harmful_N.tolist() == [is_harmful, False]
 
 
+def test_classes_count_unless_the_judges_have_much_fewer_of_them():
+    all_C = np.array([40, 40, 20, 0])
+    assert find_judged_classes(all_C, all_C).tolist() == [True, True, True, False]
+    assert find_judged_classes(all_C // 4, all_C).tolist() == [True, True, True, False]  # of a large owner
+    assert find_judged_classes(np.array([40, 10, 20, 0]), all_C).tolist() == [True, False, True, False]
+
+
+def test_two_workers_get_no_rank_correlation():
+    record = {"names": ["0", "1"], "actual": [0.1, 0.2], "changes": [[0.1] * 2] * 2, "correlations": {"if": 1.0}}
+    assert len(describe_removals(record, ["IF"])) == 1
+
+
 def test_workers_are_named_as_in_the_tables_or_by_number_or_owner():
     names = ["0 St Mary", "1 bonn", "2 0"]
     assert [find_worker(word, names) for word in ("St Mary", "1", "1 bonn", "2 0")] == [0, 1, 1, 2]
@@ -65,12 +78,56 @@ def test_a_flipped_worker_is_named_audited_and_dropped(tmp_path, capsys):
     np.testing.assert_allclose(table.score, pd.read_csv(folder / "scores.csv").groupby("worker").score_if.sum())
     pd.testing.assert_frame_equal(run.judge_workers().astype({"worker": int}), table)
     assert set(run.worker_influence().idxmin()) == {str(bad)}
+    with pytest.raises(UsageError, match="worker_influence"):
+        run.judge_workers(target="worker:2")
 
     prune(tmp_path, *FLIPPED, "--drop_workers", "harmful")
     before, after = (read_partition(folder / stage) for stage in ("stage1", "stage2_without_harmful"))
     assert list(map(len, after)) == [0 if k == bad else len(shard) for k, shard in enumerate(before)]
     comparison = load(folder / "comparison.json")
     assert comparison["stage2"]["test_loss"] < comparison["stage1"]["test_loss"]
+
+
+def write_sites(folder, has_given_validation=False):
+    """Write a regression whose site e has negated targets in all its rows. Return the flags that train on it."""
+    rng = np.random.default_rng(0)
+    table = pd.DataFrame(rng.normal(size=(800, 2)), columns=["u", "v"]).assign(site=list("abcdefgh") * 100)
+    table["y"] = np.where(table.site == "e", -1, 1) * (table.u + table.v) + rng.normal(0, 0.1, len(table))
+    if has_given_validation:
+        table["split"] = np.repeat(["train", "val", "test"], [600, 100, 100])
+    table.to_csv(folder / "sites.csv", index=False)
+    data = f"--dataset_name table --dataset_path {folder / 'sites.csv'} --label_column y --owner_column site"
+    return f"{data} --num_workers 8 --max_train 500 --model linear --epochs 10 --lr 0.02 --no-personal --no-control".split()
+
+
+@pytest.mark.slow
+def test_an_owners_own_rows_do_not_vouch_for_it(tmp_path, capsys):
+    audit = "--audit --audit_groups 3 --audit_queries 0 --methods if".split()
+    folder = prune(tmp_path, *write_sites(tmp_path), *audit, "--val_fraction", "0.2", "--drop_workers", "harmful")
+    printed = capsys.readouterr().out
+    assert "the data of worker 4 e harm the others" in printed
+    assert "3 of 8 workers" in printed and "lowest without worker 4 e (-" in printed
+    assert "better than training on all samples" in printed and "only the remaining owners' test" in printed
+    comparison, tested = load(folder / "comparison.json"), load(folder / "stage1/summary.json")["owners"]
+    assert comparison["stage1"]["test_samples"] == sum(owner["test_samples"] for owner in tested if owner["name"] != "e")
+    assert comparison["stage2"]["test_rmse"] < comparison["stage1"]["test_rmse"]
+    assert "tested on the remaining owners" in write_report(folder).read_text(encoding="utf-8")
+
+
+@pytest.mark.slow
+def test_validation_rows_that_the_user_gave_all_count(tmp_path):
+    folder = prune(tmp_path, *write_sites(tmp_path, has_given_validation=True), "--drop_workers", "e")
+    scores = dl.open(folder).scores("if")
+    expected = [scores[shard].sum() for shard in read_partition(folder / "stage1")]
+    np.testing.assert_allclose(pd.read_csv(folder / "workers.csv").score, expected)
+    assert load(folder / "comparison.json")["stage2"]["test_samples"] == 100
+
+
+@pytest.mark.slow
+def test_seeds_without_a_harmful_worker_stand_as_stage_1(tmp_path, capsys):
+    folder = prune(tmp_path, *TRAINED, "--seeds", "2", "--drop_workers", "harmful")
+    assert capsys.readouterr().out.count("no worker was dropped") == 3
+    assert not list(folder.glob("*/stage2*")) and write_report(folder).is_file()
 
 
 @pytest.mark.slow
@@ -92,6 +149,7 @@ def test_a_pruning_says_why_there_is_no_verdict(tmp_path, capsys, flags, reason)
     refused(capsys, main_pruned.main(arguments(tmp_path, *flags, "--drop_workers", "harmful")))
 
 
-@pytest.mark.parametrize("flags", ["1 --pruning_algorithm if", "1 --protocol fedavg", "0 1 2 3"])
+@pytest.mark.parametrize("flags", ["1 --pruning_algorithm if", "1 --protocol fedavg", "0 1 2 3", "banana"])
 def test_workers_that_cannot_be_dropped_are_refused(tmp_path, capsys, flags):
     assert "--drop_workers" in refused(capsys, main_pruned.main(arguments(tmp_path, "--drop_workers", *flags.split())))
+    assert not (tmp_path / "run" / "stage1").exists()

@@ -84,9 +84,13 @@ def _prunes_by_scores(c: Any) -> bool:
 
 
 SCORES = When(lambda c: getattr(c, "stage", 2) == 2, "--stage 1 only trains the run")
-PRUNES = When(_prunes, "nothing is pruned here (add --pruning_algorithm METHOD)")
+KEEPS_WORKERS = When(lambda c: not getattr(c, "drop_workers", ()), "--drop_workers removes all data of those workers")
+PRUNES = (KEEPS_WORKERS, When(_prunes, "nothing is pruned here (add --pruning_algorithm METHOD)"))
 FIXED = When(lambda c: not getattr(c, "chooses", False), "--choose_ratio determines it")
-PRUNES_BY_SCORES = When(_prunes_by_scores, "nothing is pruned by scores here (add --pruning_algorithm METHOD)")
+PRUNES_BY_SCORES = (
+    KEEPS_WORKERS,
+    When(_prunes_by_scores, "nothing is pruned by scores here (add --pruning_algorithm METHOD)"),
+)
 CONTROLLED = When(
     lambda c: getattr(c, "wrong_labels", None) == "drop"
     or bool(getattr(c, "drop_workers", ()))
@@ -157,7 +161,7 @@ class SelectionFlags:
     )
     train_ratio: Share = flag(
         0.95, help="share of the training samples to keep, or 'auto' to remove just the harmful samples and the wrong "
-        "labels. If that makes the model worse, 'auto' keeps stage 1", check=SHARE_OR_AUTO, when=(PRUNES, FIXED),
+        "labels. If that makes the model worse, 'auto' keeps stage 1", check=SHARE_OR_AUTO, when=(*PRUNES, FIXED),
     )
     choose_ratio: tuple[float, ...] = flag(
         (), help="instead of --train_ratio, choose the share to keep from this list by cross-validation, as in 0.95 "
