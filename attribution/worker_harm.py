@@ -12,7 +12,8 @@ A worker is harmful if its whole interval is below zero, and below what as many 
 condition spares the workers of an overfitted model, in which all data seem to harm.
 
 Validation samples that are drawn from an owner's rows share its mistakes, so only those of the others judge it. They
-have fewer of the classes that it specializes in, and right labels of these would seem to harm. Such classes do not count.
+have fewer of the classes that it specializes in, and right labels of these would seem to harm. So such classes do not
+count.
 
 Legend: N workers, m training samples of one worker, G folds of the validation set, C classes.
 """

@@ -15,6 +15,7 @@ import traceback
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Any, TypeVar
+from unittest import mock
 
 import psutil
 import torch
@@ -26,6 +27,10 @@ from decentralized.utils.statistics import mean_interval
 K = TypeVar("K")
 T = TypeVar("T")
 MIB = 2**20
+# Their fit ends every training on a table, and would take most of the time.
+without_simple_models: Any = mock.patch(
+    "decentralized.training.measuring.final_result.compare_with_simple_models", lambda *_: {}
+)
 
 
 class Probe:

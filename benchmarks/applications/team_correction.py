@@ -14,14 +14,8 @@ from pathlib import Path
 
 import numpy as np
 
-from decentralized.benchmarks.applications.team_pruning import (
-    NAMES,
-    OWN_FLAGS,
-    read_owners,
-    without_simple_models,
-    write_team,
-)
-from decentralized.benchmarks.common import cell
+from decentralized.benchmarks.applications.team_pruning import NAMES, OWN_FLAGS, read_owners, write_team
+from decentralized.benchmarks.common import cell, without_simple_models
 from decentralized.benchmarks.harness import POSITIVE, OwnOptions, Report, benchmark, option
 from decentralized.benchmarks.tables import Table
 from decentralized.storage.folder_reader import RunFolder

@@ -17,13 +17,13 @@ from collections.abc import Sequence
 from functools import partial
 from pathlib import Path
 from typing import Any
-from unittest import mock
 
 import numpy as np
 import pandas as pd
 from sklearn.datasets import load_digits
 
 import decentralized as dl
+from decentralized.benchmarks.common import without_simple_models
 from decentralized.benchmarks.harness import POSITIVE, OwnOptions, Report, benchmark, option
 from decentralized.benchmarks.tables import Table
 from decentralized.storage.run_files import read_result
@@ -36,10 +36,6 @@ HEADINGS = [
     "labels", "seed", "removed", "all samples", "gain of the team", "over random", "gain of the simulation",
     "processor s, IF / stage 1", "MB, IF / stage 1",
 ]  # fmt: skip
-# Their fit ends every training on a table, and would take most of the time.
-without_simple_models: Any = mock.patch(
-    "decentralized.training.measuring.final_result.compare_with_simple_models", lambda *_: {}
-)
 
 
 class Options(OwnOptions):

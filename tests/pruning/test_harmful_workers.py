@@ -97,7 +97,8 @@ def write_sites(folder, has_given_validation=False):
         table["split"] = np.repeat(["train", "val", "test"], [600, 100, 100])
     table.to_csv(folder / "sites.csv", index=False)
     data = f"--dataset_name table --dataset_path {folder / 'sites.csv'} --label_column y --owner_column site"
-    return f"{data} --num_workers 8 --max_train 500 --model linear --epochs 10 --lr 0.02 --no-personal --no-control".split()
+    training = "--num_workers 8 --max_train 500 --model linear --epochs 10 --lr 0.02 --no-personal --no-control"
+    return f"{data} {training}".split()
 
 
 @pytest.mark.slow
@@ -109,7 +110,7 @@ def test_an_owners_own_rows_do_not_vouch_for_it(tmp_path, capsys):
     assert "3 of 8 workers" in printed and "lowest without worker 4 e (-" in printed
     assert "better than training on all samples" in printed and "only the remaining owners' test" in printed
     comparison, tested = load(folder / "comparison.json"), load(folder / "stage1/summary.json")["owners"]
-    assert comparison["stage1"]["test_samples"] == sum(owner["test_samples"] for owner in tested if owner["name"] != "e")
+    assert comparison["stage1"]["test_samples"] == sum(one["test_samples"] for one in tested if one["name"] != "e")
     assert comparison["stage2"]["test_rmse"] < comparison["stage1"]["test_rmse"]
     assert "tested on the remaining owners" in write_report(folder).read_text(encoding="utf-8")
 
