@@ -10,12 +10,13 @@ from collections.abc import Iterator
 from typing import Any, NamedTuple
 
 from decentralized.pruning.outputs.removal_reasons import remember_changes
+from decentralized.pruning.outputs.worker_table import load_worker_verdict
 from decentralized.pruning.stage2.continuation import suggest_continuing
 from decentralized.pruning.stage2.placed_plan import Plans, TrainingPlan, resolve_plan, resolve_plans
 from decentralized.pruning.stage2.stage2_record import Stage2
 from decentralized.pruning.stage2.stage2_run import Trained, train_by_plan
 from decentralized.pruning.stage2.stage_comparison import compare_stages
-from decentralized.scoring.stage1 import FinishedRun
+from decentralized.scoring.stage1 import FinishedRun, Stage1
 from decentralized.storage.folder_reader import RunFolder
 from decentralized.storage.pruning_sentences import EQUAL_STEPS
 from decentralized.storage.stopwatch import CONTROLS, count_time
@@ -50,6 +51,10 @@ def train_and_compare(
     plan = plans.stage2
     if not plan.is_needless and (origin.share == AUTO or origin.cleaning) and not RunFolder(plan.run_dir).has_run:
         suggest_continuing(stage1)
+
+    if isinstance(stage1, Stage1):
+        with contextlib.suppress(UsageError):  # workers.json will give the reason
+            load_worker_verdict(stage1)  # it shares the curvature of the scores, which a training frees
 
     # 1. The controls come first, so that stage 2 is not trained in vain if one of them is refused.
     controls = controls or Controls(train_control(stage1, plans.random), train_control(stage1, plans.all_samples))

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import copy
 import dataclasses
-import warnings
 from collections.abc import Callable, Mapping
 from functools import partial
 from pathlib import Path
@@ -115,9 +114,7 @@ def check_method(config: PruningConfig, method: str) -> None:
     if scorer.limits.needs_derivative:
         check_derivative(config)
     if scorer.needs_steps and not load_protocol(config).has_steps:
-        if scorer.memory(select_options(config)):
-            raise UsageError(describe_missing_steps(method, config))
-        warnings.warn(describe_missing_steps(method, config), stacklevel=3)  # it reads only the final model
+        raise UsageError(describe_missing_steps(method, config))
 
 
 def check_explainer(method: str) -> None:

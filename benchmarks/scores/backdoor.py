@@ -84,8 +84,6 @@ class Attack(NamedTuple):
 def plant_backdoor(options: Options, trigger: str, seed: int) -> tuple[Arrays, Attack]:
     """Return a data set with a backdoor. The seed draws the images, the shards, the attacker and its label."""
     path = Path(options.cifar, "cifar10.npz")
-    if not path.is_file():
-        raise UsageError(f"--cifar must be a folder with {path.name}.")
     rng = np.random.default_rng(seed)
     with np.load(path, allow_pickle=False) as archive:
         ids = rng.permutation(len(archive["y_train"]))[: options.images + VALIDATION]
@@ -186,6 +184,9 @@ def measure_removals(stage1: Stage1, attack: Attack) -> Iterator[list[object]]:
 @benchmark(Options, __doc__)
 def main(options: Options) -> Report:
     """Compare the rankings under each trigger."""
+    parse_temporary(options)  # refuses an unknown flag
+    if not Path(options.cifar, "cifar10.npz").is_file():
+        raise UsageError("--cifar must be a folder with cifar10.npz.")
     results = ["planted images found", "worker with the lowest sum", "attack's success, %", "accuracy, %"]
     yield Table(["seed", "trigger", "attacker", "removed", *results])
     for seed in loop_seeds(options.runs, options.first_seed):

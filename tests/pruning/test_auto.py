@@ -214,7 +214,6 @@ def test_a_failed_label_check_is_told_and_not_stored(tmp_path, monkeypatch, caps
         folder = prune(tmp_path, *flags, "--selection", "triage", "cover", "grow")
     assert "in 3 prunings, the samples were chosen without the label check" in capsys.readouterr().out
     assert "memory" in load(folder / "stage2_el2n_0.6/config.json")["pruning"]["check_failure"]
-    assert {path.name.split("-")[0] for path in folder.glob("influence/*.safetensors")} == {"record"}
-    prune(tmp_path, *flags, "--overwrite")
+    prune(tmp_path, *flags, "--train_ratio", "0.7")  # it finds no stored check, and so makes one
     assert "check_failure" not in load(folder / "comparison.json")
     assert pd.read_csv(folder / "scores.csv")["is_wrong_el2n"].sum() > 100

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import shutil
+
 import numpy as np
 import pytest
 import torch
@@ -134,7 +136,8 @@ def test_an_interrupted_growth_repeats_no_addition_and_keeps_the_same_samples(tm
 def test_the_same_samples_serve_another_network_and_a_shorter_stage_2(tmp_path, short_trainings):
     kept = read_kept(prune(tmp_path, *GROW) / GROWN)
     short_trainings.clear()
-    stage2 = prune(tmp_path, *GROW, "--model_B", "mlp_smooth", "--stage2_epochs", "1", "--overwrite") / GROWN
+    shutil.rmtree(tmp_path / "run" / GROWN)
+    stage2 = prune(tmp_path, *GROW, "--model_B", "mlp_smooth", "--stage2_epochs", "1") / GROWN
     config = load(stage2 / "config.json")["config"]
     assert (config["model"], config["epochs"]) == ("mlp_smooth", 1)
     assert read_kept(stage2) == kept and not short_trainings

@@ -97,6 +97,7 @@ def test_columns_are_shown_as_they_are_read(tmp_path):
 
 
 @pytest.mark.slow
+@pytest.mark.filterwarnings("ignore:.* is not Unicode")
 def test_the_file_reads_as_the_guesses_until_it_is_edited(tmp_path):
     first = read(tmp_path, make_mixed(), ";")
     path = tmp_path / "columns.csv"

@@ -53,6 +53,7 @@ def list_labels(data: Arrays) -> list:
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "cp1252", "utf-16"])
 @pytest.mark.parametrize("separator", [",", ";", "\t"])
+@pytest.mark.filterwarnings("ignore:.* is not Unicode")
 def test_a_file_survives_a_spreadsheet(correct, separator, encoding):
     rows = [
         "Source|Label|Suggested|Leave out|my note", "a/café.png|cat|Dog||blurred", "'=1+1.png|dog|cat||",

@@ -234,6 +234,7 @@ def test_a_manifest_that_is_no_file_is_refused(write, load):
 
 
 @pytest.mark.slow
+@pytest.mark.filterwarnings("ignore:.* is not Unicode")
 def test_any_bytes_are_read_or_refused(write, load):
     whole = "\n".join(CATS).encode()
     rng = random.Random(0)

@@ -76,6 +76,7 @@ WRITTEN = {
 
 @pytest.mark.fast_cases(4)
 @pytest.mark.parametrize("what", WRITTEN)
+@pytest.mark.filterwarnings("ignore:.* is not Unicode")
 def test_a_table_is_the_same_however_it_is_written(tmp_path, what):
     plain = read(tmp_path / "plain", {"a.csv": PLAIN}, target_column="LOAD")
     other = read(tmp_path / "other", {"a.csv.gz" if what == "packed" else "a.csv": WRITTEN[what]}, target_column="load")

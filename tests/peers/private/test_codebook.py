@@ -123,6 +123,7 @@ def test_three_rows_give_a_usable_draft(tmp_path):
 
 
 @pytest.mark.filterwarnings("ignore:the codebook lists only one value")
+@pytest.mark.filterwarnings("ignore:.* is not Unicode")
 def test_messy_rows_give_a_usable_draft(tmp_path):
     text = (
         "Made-up rows;;;;;;;\r\n\r\nPatient;Last name;Größe;Price;Zip;Sign;Ward;Outcome\r\n"

@@ -211,8 +211,7 @@ def test_constant_features_get_no_weight():
 @pytest.mark.slow
 def test_python_names_the_methods_that_need_steps(tmp_path):
     run = dl.train("digits", "mlp", protocol="ridge", max_train=200, results_dir=tmp_path, quiet=True)
-    for method in ("delete", "dice"):
+    for method in ("delete", "dice", "if"):
         with pytest.raises(UsageError, match=f"{method} scores trainings in steps.*use cascade"):
             run.scores(method)
-    with pytest.warns(UserWarning, match="use cascade"):
-        assert run.scores("if").notna().sum() == 200
+    assert run.scores("cascade").notna().sum() == 200

@@ -79,6 +79,7 @@ BAD: dict[str, tuple[str, ...]] = {
 }
 
 BAD_PRUNING: dict[str, tuple[str, ...]] = {
+    "drop_workers": ("banana", "99"),
     "stage": ("0", "3", "-1", "one", "1.5"),
     "pruning_algorithm": (*NAME, "cascad"),
     "score_formula": (*NAME, "centered_"),
