@@ -46,7 +46,7 @@ def test_relabel_trains_on_the_suggestions_and_can_be_replayed_and_repeated(tmp_
     assert len(suspects) > 100 and set(np.flatnonzero(before_n != after_n)) == set(suspects["sample"])
     assert (after_n[suspects["sample"]] == suspects["suggested"]).all()
     assert all(map(np.array_equal, read_partition(stage), read_partition(second)))
-    assert "Replacing wrong labels" in (folder / "report.html").read_text()
+    assert "Relabelling" in (folder / "report.html").read_text()
     page = (folder / "report.html").read_bytes()
     assert check_labels.main([str(second)]) == 0 and (second / "label_check.csv").is_file()
     assert (folder / "report.html").read_bytes() == page

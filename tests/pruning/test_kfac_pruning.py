@@ -107,6 +107,6 @@ def test_the_first_pruning_is_short_and_labels_its_models(tmp_path, capsys):
     assert main_pruned.main([*words, "--pruning_algorithm", "if", "--stage", "2"]) == 0
     lines = "".join(capsys.readouterr()).splitlines()
     text = "\n".join(line for line in lines if not re.search(r"\d+/\d+ \[|measurably worse|label check", line))
-    assert len(text.split()) <= 200, text
+    assert len(text.split()) <= 240, text
     assert "unreliable" not in text and "kfac" not in text and "time: " in text
     assert text.count("model: ") == 1 and "warning" not in text

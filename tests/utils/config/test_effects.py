@@ -179,6 +179,7 @@ EXAMPLES: dict[str, list[tuple[str, str]]] = {
         ("--train_ratio 0.7 --audit", "--train_ratio 0.7 --audit --pruning_algorithm if"),
         ("--train_ratio 0.7 --pruning_algorithm noprune", "--train_ratio 0.7 --pruning_algorithm random"),
         ("--train_ratio 0.7 --choose_ratio 0.9", "--train_ratio 0.7"),
+        ("--train_ratio 0.7 --drop_workers 1", "--train_ratio 0.7"),
     ],
     "control": [
         ("--no-control --pruning_algorithm random", "--no-control --pruning_algorithm if"),
