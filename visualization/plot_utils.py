@@ -335,8 +335,14 @@ def _has_other_ends(seeds: Sequence[Lines]) -> bool:
     return len({style.series(lines, "round", key)[0].max(initial=0) for lines in seeds}) > 1
 
 
+def main(argv: Sequence[str] | None = None) -> int:
+    """Run this file as a command, and return its exit code."""
+    from decentralized.visualization import plot_command  # which imports this file
+
+    return plot_command.main(argv)
+
+
 if __name__ == "__main__":
     from decentralized.utils.process.command import leave
-    from decentralized.visualization.plot_command import main
 
     leave(main())

@@ -107,8 +107,8 @@ def imports(path: Path, at_start: bool = False, types: bool = False) -> set[str]
         return {"utils.errors"}
     tree, found = tree_of(path), set()
     skipped = set() if types else for_types_only(tree)
-    if path.stem == "plot_utils":  # its last block runs only under python -m, and starts the command
-        skipped |= set(ast.walk(tree.body[-1]))
+    if path.stem == "plot_utils":  # its main only starts the command
+        skipped |= set(ast.walk(tree.body[-2]))
     if at_start:
         functions = [n for n in nodes_of(tree) if isinstance(n, ast.FunctionDef | ast.AsyncFunctionDef | ast.Lambda)]
         skipped |= {inner for function in functions for inner in ast.walk(function)}
