@@ -85,7 +85,7 @@ def name_progress(cells: Sequence[Cell], k: int) -> str:
 
 
 def _elsewhere(cell: Cell) -> dict[str, Any]:
-    """What another process needs: absolute paths, and no bar."""
+    """Return a cell as another process needs it: with absolute paths, and without a progress bar."""
     config = cell.config
     paths = absolute(config, "results_dir", "ledger", "ledger_keys")
     if getattr(config, "stage1_dir", None):

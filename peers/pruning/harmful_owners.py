@@ -23,7 +23,8 @@ def publish_harmful_owners(job: TeamJob, influence: TeamInfluence, is_picked: bo
     pool = influence.pool
     if is_older_team(pool.team_format):  # its owners have not agreed to send these sums
         return []
-    verdict, obstacle, harmful = None, None, []
+    verdict = obstacle = None
+    harmful = []
     if not influence.validation.folds:
         obstacle = "the validation samples are too few"
     elif pool.count([[int(is_picked)]])[0]:
