@@ -42,8 +42,7 @@ from decentralized.utils.statistics import spearman
 N = 8
 DATA = {
     "digits": "--model mlp --epochs 15",
-    # Small and short, because the truth and the methods together cost about 20 trainings.
-    "cifar": "--dataset_name cifar10_clean --image_size 20 --model cnn_quick --epochs 2 --batch_size 32 --amp",
+    "cifar": "--dataset_name cifar10_clean --model cnn_quick --epochs 8 --amp",
 }
 COMMON = f"--num_workers {N} --threads 1 --quiet --no-plots --no-compare_alone --resume"
 MODES, ALPHAS = ("ring", "all"), (0.8, 0.1)
