@@ -31,7 +31,7 @@ from decentralized.peers.learning.team_scores import score_own_samples
 from decentralized.peers.owner_run import OwnerRun
 from decentralized.peers.owner_state import SentSums
 from decentralized.peers.pruning import own_choice, team_judge
-from decentralized.peers.pruning.harmful_owners import publish_harmful_owners
+from decentralized.peers.pruning.harmful_owners import publish_harmful_owners, publish_obstacle
 from decentralized.peers.pruning.own_choice import Selection
 from decentralized.peers.pruning.own_labels import PICTURE, clean_own_labels, publish_own_check
 from decentralized.peers.pruning.pruned_training import derive_job, plan_trainings, share_kept_counts, train_pruned
@@ -73,6 +73,7 @@ from decentralized.storage.run_files import read_result, write_json
 from decentralized.storage.score_files import read_scores
 from decentralized.storage.team_stages import CONTROL_FOLDERS, STAGE2_FOLDER
 from decentralized.storage.tensor_files import Unfinished
+from decentralized.storage.worker_sentences import GUESSING
 from decentralized.training.measuring.final_result import write_model
 from decentralized.training.protocols import find_derivative_obstacle, load_protocol
 from decentralized.training.trainer import Trainer
@@ -191,7 +192,8 @@ def run_pruning(owner: OwnerRun, pruning: Pruning, requests: Mapping[int, Reques
             pool.enter(find_phase(owner, INFLUENCE))
             scores_m = influence.score_samples() if cascade_m is None else cascade_m
             selection = own_choice.select_own_samples(pruning, stage1, model_1D, scores_m, influence, check)
-            selection.notes.extend(publish_harmful_owners(job, influence, selection.has_picked_checks, owner.run))
+            is_picked = selection.has_picked_checks
+            selection.harmful_owners.extend(publish_harmful_owners(job, influence, is_picked, owner.run))
         else:
             assert check is not None
             selection = clean_own_labels(pruning.method, check)
@@ -227,6 +229,10 @@ def run_pruning(owner: OwnerRun, pruning: Pruning, requests: Mapping[int, Reques
     # 4. Only now are the models tested.
     pool.enter(find_phase(owner, max(COMPARE, CONTROL + len(controls))))
     verdict = compare_models(job, models, counts_N, pool, notes, controls, selection.has_picked_checks)
+    if verdict.is_guessing and selection.harmful_owners:
+        verdict.notes.append(publish_obstacle(pool.names, GUESSING, owner.run))
+    else:
+        verdict.notes.extend(selection.harmful_owners)
     if trainings and (own_epochs := trainings[0].course.epochs) is not None:
         verdict = dataclasses.replace(verdict, epochs=[epochs, own_epochs])
     if trainings and pruning.share == AUTO and not pruning.is_cleaning and not is_older_team(pool.team_format):

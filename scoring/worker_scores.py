@@ -27,6 +27,7 @@ from decentralized.attribution.worker_harm import (
 from decentralized.networks import head
 from decentralized.scoring.held_out_rows import find_judges, has_owned_validation
 from decentralized.scoring.stage1 import Stage1
+from decentralized.storage.worker_sentences import GUESSING
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.protocols import load_protocol
 from decentralized.utils.errors import UsageError
@@ -44,7 +45,7 @@ def judge_run(stage1: Stage1) -> WorkerVerdict:
     if not load_protocol(stage1.config).has_consensus(stage1.job):
         raise UsageError("the workers do not average their models")
     if stage1.summary.get("is_guessing"):
-        raise UsageError("the model is no better than guessing")
+        raise UsageError(GUESSING)
     v = len(stage1.run.val_ids)
     if v < FEWEST_VALIDATION_SAMPLES:
         raise UsageError(f"it needs {FEWEST_VALIDATION_SAMPLES} validation samples, and there are {v}")

@@ -9,6 +9,7 @@ from typing import Any
 from decentralized.storage.sentences import shorten_name
 from decentralized.utils.wording import inflect_noun, spell_list
 
+GUESSING = "the model is no better than guessing"  # an obstacle to the verdict
 MOST_NAMED = 10
 FEWEST_RANKED = 3  # the rank correlation of two workers is always 1 or -1
 

@@ -6,6 +6,8 @@ Legend: m training samples and v validation samples of this owner, C classes.
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 import numpy as np
 
 from decentralized.attribution.worker_harm import find_judged_classes, list_verdict_rows
@@ -23,18 +25,20 @@ def publish_harmful_owners(job: TeamJob, influence: TeamInfluence, is_picked: bo
     pool = influence.pool
     if is_older_team(pool.team_format):  # its owners have not agreed to send these sums
         return []
-    verdict = obstacle = None
-    harmful = []
     if not influence.validation.folds:
-        obstacle = "the validation samples are too few"
-    elif pool.count([[int(is_picked)]])[0]:
-        obstacle = "some owner's trusted samples seem picked by hand"
-    else:
-        verdict = influence.judge_owners(job.whole_N.tolist(), find_tested(job, influence))
-        harmful = [pool.names[k] for k in np.flatnonzero(verdict.is_harmful_N)]
+        return [publish_obstacle(pool.names, "the validation samples are too few", run)]
+    if pool.count([[int(is_picked)]])[0]:
+        return [publish_obstacle(pool.names, "some owner's trusted samples seem picked by hand", run)]
+    verdict = influence.judge_owners(job.whole_N.tolist(), find_tested(job, influence))
+    harmful = [pool.names[k] for k in np.flatnonzero(verdict.is_harmful_N)]
     path = write_sparing_edits(run.worker_table_path, encode_table(list_verdict_rows(pool.names, verdict)))
-    line = describe_harmful(harmful, obstacle, noun="owner")
-    return [line if obstacle else f"{line}: {path.name}"]
+    return [f"{describe_harmful(harmful, noun='owner')}: {path.name}"]
+
+
+def publish_obstacle(names: Sequence[str], obstacle: str, run: RunFolder) -> str:
+    """Write workers.csv without a verdict, and return the line that says why."""
+    write_sparing_edits(run.worker_table_path, encode_table(list_verdict_rows(names, None)))
+    return describe_harmful([], obstacle, noun="owner")
 
 
 def find_tested(job: TeamJob, influence: TeamInfluence) -> np.ndarray:

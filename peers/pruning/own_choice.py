@@ -72,6 +72,7 @@ class Selection:
     notes: list[str]
     corrected: Annotated[list[Correction], Key(default=[])] = dataclasses.field(default_factory=list)
     has_picked_checks: Annotated[bool, Key(default=False)] = False
+    harmful_owners: Annotated[list[str], Key(default=[])] = dataclasses.field(default_factory=list)  # a line, or none
 
 
 def select_own_samples(

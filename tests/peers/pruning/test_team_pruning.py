@@ -370,8 +370,12 @@ def test_test_labels_decide_nothing(pruned, tmp_path):
     for table in tables:
         table.loc[table.split == "test", "label"] = table.label.shift(1)
     team = train_team(tmp_path, tables)
-    pd.testing.assert_frame_equal(prune(team)[1], pruned.evidence, check_exact=True)
+    lines, evidence = prune(team)
+    pd.testing.assert_frame_equal(evidence, pruned.evidence, check_exact=True)
     assert read_results(team, AUTO, ["selection.json"]) == read_results(pruned, AUTO, ["selection.json"])
+    # They only show that the model guesses, and then nobody is judged by it.
+    assert all("no verdict on harmful owners: the model is no better than guessing" in said for said in lines)
+    assert pd.read_csv(team.runs[0].worker_table_path).score.isna().all()
 
 
 # ---- messages and faults --------------------------------------------------------------------------------------------
