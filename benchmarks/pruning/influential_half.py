@@ -84,14 +84,15 @@ OF_CIFAR = (Choice("if", 0.8), Choice("if", 0.5))
 OF_OTHERS = (Choice("if", 0.6), Choice("if", 0.2))
 OF_SMALL = (*OF_OTHERS, Choice(NO_BORDER, 0.6), Choice(NO_BORDER, 0.2))
 OF_SMALL_CIFAR = (*OF_CIFAR, Choice(NO_BORDER, 0.8), Choice(NO_BORDER, 0.5))
+RESNET = "--model resnet_quick --amp"
 QUICK = "--model cnn_quick --augment flip --epochs 8"
 MLP = "--model mlp --epochs 15 --worker_weights samples"
 FASHION = f"{MLP} --dataset_name fashionmnist --image_size 14 --val_fraction 0.0033"
 SETTINGS = {
-    "all": Setting("whole", "--model resnet_quick", BY_IF + RIVALS, seeds=3),
-    "shares": Setting("whole", "--model resnet_quick", SHARES, seeds=1, run="all"),
-    "shorter": Setting("whole", "--model resnet_quick", SHORTER, seeds=1, run="all"),
-    "long": Setting("whole", "--model resnet_quick --epochs 35", BY_IF, seeds=1),
+    "all": Setting("whole", RESNET, BY_IF + RIVALS, seeds=3),
+    "shares": Setting("whole", RESNET, SHARES, seeds=1, run="all"),
+    "shorter": Setting("whole", RESNET, SHORTER, seeds=1, run="all"),
+    "long": Setting("whole", f"{RESNET} --epochs 35", BY_IF, seeds=1),
     "worst": Setting("cifar10_worst", QUICK, BY_IF + RIVALS, seeds=3),
     "one_person": Setting("cifar10_one_person", QUICK, OF_CIFAR),
     "pairs": Setting("cifar10_clean", f"{QUICK} --flip_labels 0.2 --flip_kind pairs", OF_CIFAR),
