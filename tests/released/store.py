@@ -31,6 +31,7 @@ LEFT = {  # states where they are large
     "residual/stage1/checkpoints": 0,
     "weighted/stage1/trajectory": 0,
     "weighted/stage2_*/checkpoints": 0,
+    "shared/stage2_*/checkpoints": 1,
     "s*/stage1/checkpoints": 1,
     "s*/stage1/trajectory": 0,
 }
@@ -50,10 +51,8 @@ BATCHNORM = "--model tests/released/network.py:build --train_ratio 0.6 --no-cont
 CCS = "--pruning_algorithm el2n --selection ccs --train_ratio 0.2 --no-control".split()
 MIXED = "--amp --epochs 4 --pruning_algorithm if --train_ratio 0.6 --no-control".split()
 RIDGE = "--model mlp --max_train 200 --protocol ridge --class_weights balanced --stage 1".split()
-RULES = {  # of utils/formats.py
-    "frozen": "SHARED_FROZEN", "smooth": "ENLARGED_WEIGHTS", "residual": "HEAD_ON_MAP",
-    **dict.fromkeys(("weighted", "ridge", "averaged", "hub", "objects"), "SHARED_FROZEN"),
-}  # fmt: skip
+SKEWED = "--num_workers 4 --alpha 0.3 --logit_adjustment 0.5 --batch_norm shared --bad_data 1:label_flip".split()
+SHARED = ["--model", "tests/released/network.py:build", *"--max_train 600 --epochs 8 --batch_size 16".split(), *SKEWED]
 STOPPED = "--epochs 9 --lr 0.9 --scheduler constant --eval_every 2 --checkpoint_every 2 --patience 2".split()
 ROOMS = {
     "valuation": "-m valuation --max_train 60 --epochs 2 --num_workers 3 --min_shard 5",
@@ -298,31 +297,16 @@ def trim(folder: Path) -> None:
                 path.unlink()
 
 
-def is_known(name: str) -> bool:
-    """Return whether the version has the rule of a kind."""
-    if name == "distilled":
-        return Path("training/core/soft_labels.py").is_file()
-    if name in ("continued", "batchnorm"):
-        return Path("pruning/stage2/continuation.py").is_file()
-    if name in ("centred", "judged"):
-        return Path("training/labels/pretrained_judge.py").is_file()
-    if name == "bursts":
-        return Path("training/labels/similar_images.py").is_file()
-    if name in ("influential", "amp"):
-        return Path("pruning/rules/influential.py").is_file()
-    if name in ("auto", "ccs"):
-        return Path("pruning").is_dir()
-    formats = Path("utils/formats.py")  # where the rules were until format 8
-    is_newer = Path("utils/stored/formats.py").is_file()
-    return name not in RULES or is_newer or (formats.is_file() and RULES[name] in formats.read_text())
-
-
 def main() -> None:
-    """All that the version knows, or the kinds that are named on the command line."""
+    """Store all kinds, or those that are named on the command line."""
     sys.path.insert(0, ".")
     commit = subprocess.run(["git", "rev-parse", "--short=7", "HEAD"], capture_output=True, text=True).stdout.strip()
     folder, asked = Path("tests/released") / commit, sys.argv[1:]
     shutil.rmtree(folder, ignore_errors=True)
+
+    def is_asked(name: str) -> bool:
+        return not asked or name in asked
+
     place = ["--results_dir", str(folder), "--run_name"]
     of_digits = {
         "digits": ["main_pruned.py", *SCORED, *DIGITS, "--pruning_algorithm", "if", "--train_ratio", "0.6"],
@@ -344,43 +328,44 @@ def main() -> None:
         "averaged": ["main.py", *COMMON, *DIGITS, "--num_workers", "4", "--final_average", "--max_rounds", "3"],
     }
     for name, words in of_digits.items():
-        if name in asked or (not asked and is_known(name)):
+        if is_asked(name):
             run([*words, *place, name])
-    if not Path("ledger").is_dir():  # d28febd knows no more
-        return
-    newer = [make for make in (text, table) if Path(f"data/{make.__name__}.py").is_file() or Path("peers").is_dir()]
-    for make in (pictures, sound, series, *newer, *[hub] * is_known("hub")):
-        if not asked or make.__name__ in asked:
+    if is_asked("shared"):
+        words = ["main_pruned.py", *COMMON, *SHARED, "--no-control", *place, "shared"]
+        run([*words, "--pruning_algorithm", "if", "--train_ratio", "0.6"])
+        run([*words, "--drop_workers", "harmful"])
+    for make in (pictures, sound, series, text, table, hub):
+        if is_asked(make.__name__):
             data = folder / "data" / make.__name__
             flags = [*make(data), "--dataset_path", str(data), "--stage", "1"]
-            flags += ["--model", "mlp_table"] * (make is table and Path("peers").is_dir())
+            flags += ["--model", "mlp_table"] * (make is table)
             run(["main_pruned.py", *SCORED, *flags, *place, make.__name__])
     for make in (checked, export):
-        if make.__name__ in asked or (not asked and Path("data/checked").is_dir()):
+        if is_asked(make.__name__):
             data = folder / "data" / make.__name__
             command = ["main_pruned.py", *COMMON] if make is checked else ["main.py", *SCORED]
             words = [*command, *make(data), "--dataset_path", str(data), *place, make.__name__]
             run([*words, *AUTO_BY_CHECKS] if make is checked else words)
             if make is checked:
                 run([*words, "--wrong_labels", "relabel"])
-    if "groups" in asked or (not asked and Path("attribution/kfac.py").is_file()):
+    if is_asked("groups"):
         data = folder / "data" / "groups"
         words = ["main_pruned.py", *COMMON, *groups(data), "--dataset_path", str(data), *place, "groups"]
         run([*words, *BY_KFAC])
         run([*words, "--wrong_labels", "relabel"])
-    if "judged" in asked or (not asked and is_known("judged")):
+    if is_asked("judged"):
         data = folder / "data" / "judged"
         run(["main_pruned.py", *SCORED, *write_judged_images(data), "--dataset_path", str(data), *place, "judged"])
-    if "bursts" in asked or (not asked and is_known("bursts")):
+    if is_asked("bursts"):
         store_bursts(folder)
-    if "influential" in asked or (not asked and is_known("influential")):
+    if is_asked("influential"):
         store_large_table(folder)
-    if "objects" in asked or (not asked and is_known("objects")):
+    if is_asked("objects"):
         run(["-m", "tests.released.objects", str(folder / "objects")])
     for name, command in ROOMS.items():
-        if not asked or name in asked:
+        if is_asked(name):
             run([*command.format(folder=folder).split(), "--no-plots", "--quiet", *place, name])
-    if "team" in asked or (not asked and Path("peers").is_dir()):
+    if is_asked("team"):
         store_team(folder / "team")
     trim(folder)
 
