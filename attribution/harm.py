@@ -195,8 +195,8 @@ def describe_no_harm(validation_samples: int, is_tested: bool = True) -> list[st
     """Return what a verdict says where no sample harms or helps. ``is_tested``: the test could be made."""
     outcome = "found none" if is_tested else "could not be made"
     lines = [
-        f"the test for harmful samples, which raise the validation loss, {outcome}, so the sign of the scores was not "
-        "used; this does not show that the labels are right"
+        f"the test for harmful samples {outcome}, so no sample was removed for raising the validation loss; this does "
+        "not show that the labels are right"
     ]
     if is_tested and validation_samples < NEARLY_ENOUGH:
         lines.append(

@@ -31,6 +31,7 @@ def run_demo(results: Path) -> None:
     shutil.rmtree(folder, ignore_errors=True)
     write_digits(folder)
     print(f"Each of {', '.join(DIGITS)} has a folder in {folder}, with images of mostly three or four digits.")
+    print("Each command runs in the folder before its $, and prints paths that begin there.")
     with socket.create_server(("127.0.0.1", 0)) as probe:
         address = f"127.0.0.1:{probe.getsockname()[1]}"
     for name in DIGITS:
@@ -44,6 +45,8 @@ def run_demo(results: Path) -> None:
     if len({path.read_bytes() for path in folder.glob("**/results/*/**/model.*") if path.parent.name != "alone"}) > 1:
         raise UsageError(f"the model files in {folder} differ: please report this, with your processor and versions.")
     print("\nAll three owners and the simulation have the same model file, although graz was killed.")
+    for report in folder.glob("bonn/results/*/report.html"):
+        print(f"bonn's report: {report}")
 
 
 def write_digits(folder: Path) -> None:

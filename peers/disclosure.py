@@ -31,7 +31,10 @@ from decentralized.utils.errors import UsageError, show_text
 from decentralized.utils.wording import format_bytes
 from decentralized.workers.engines.row_layout import constants_of
 
-NOT_PRIVATE = "privacy   this is not private: messages can reveal your samples ('check --offline' lists them)"
+NOT_PRIVATE = (
+    "privacy   this is not private: messages and their averages can reveal your samples ('peers check --offline' lists "
+    "the messages)"
+)
 OPEN_IN_PRUNING = (
     "your flags",
     "whether you gave validation samples, and whether you have scores",
@@ -325,7 +328,7 @@ def describe_agreement(job: TeamJob, team: Team, traffic: Traffic) -> list[str]:
         training_line = "training  ridge, by one masked sum"
     traffic_line = (
         f"traffic   about {format_bytes(traffic.sent)} to send in training, plus the messages that you relay for "
-        f"others; {format_bytes(traffic.stored)} to store"
+        f"others; {format_bytes(traffic.stored)} of disk space"
     )
     if traffic.receivers:
         traffic_line += f"; your parameters go to {', '.join(team.names[k] for k in traffic.receivers)}"

@@ -75,7 +75,7 @@ def describe_masks(choice: bool | None, flags: Mapping[str, Any], skip_after: fl
     if choice:
         return (
             f"on: the others see only each round's average (secure aggregation). This sends {growth} times as many "
-            "bytes, and no owner can leave the run (to avoid both: --no-secure_aggregation)"
+            "bytes, and if an owner stops, all wait for it (to avoid both: --no-secure_aggregation)"
         )
     if choice is False:
         reason = "the team has chosen --no-secure_aggregation"

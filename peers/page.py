@@ -213,7 +213,7 @@ def describe_scores(run: RunFolder) -> str:
     record = read_scores(run.locate_scores("cascade"))
     settings = record["settings"]
     line = (
-        f"cascade scores (derivatives through the whole training) of your {len(record['scores']):,} training samples; "
+        f"cascade scores (exact derivatives through the training) of your {len(record['scores']):,} training samples; "
         f"a sample with a negative score has raised the {settings['options']['objective']} on the owners' validation "
         "samples"
     )

@@ -30,7 +30,7 @@ FARTHEST_PUBLISHED = 16
 FARTHEST_WITH_ADAM = 0.1
 
 MEANING_OF_CENTRED = (
-    "centred: our variant, which uses only late models and subtracts part of the training gradient from the "
+    "centred: our variant, which uses only late checkpoints and subtracts a tenth of the training gradient from the "
     "validation gradient"
 )
 
@@ -99,7 +99,7 @@ def announce_formula(config: PruningConfig, method: str) -> None:
     if is_centred(config, method):
         lines = [f"{name} uses the centred formula; --score_formula published follows the paper", MEANING_OF_CENTRED]
         if not is_short(config):
-            lines[-1] += "; it finds wrong labels, but predicts retraining badly"
+            lines[-1] += "; it ranks wrong labels well, but estimates the loss after retraining poorly"
         elif not config.audit:  # which measures it
             warnings.warn(f"{describe_doubt([name], CENTRED_AND_SHORT)} (docs/manual/influence.md)", stacklevel=3)
     for line in [] if config.quiet else lines:

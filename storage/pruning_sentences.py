@@ -339,7 +339,9 @@ def _list_caveats(record: Mapping[str, Any]) -> list[str]:
         caveats.append(describe_removers(record["removed_by"]))
     caveats += describe_triage(record.get("triage"), record["algorithm"])
     caveats += _describe_missing_evidence(record)
-    if has_joint_causes(record):
+    if is_by_label_check(record):
+        caveats.append("the label check has chosen all removed samples, so a gain does not come from the scores")
+    elif has_joint_causes(record):
         caveats.append(f"a gain may come from {name_causes(record['selection'])}, and not only from the scores")
     if record.get("is_reweighted"):
         caveats.append(REWEIGHTED)
@@ -402,6 +404,12 @@ def name_causes(selection: str) -> str:
     return "the selection rule or the label check" if has_check else "the selection rule"
 
 
+def is_by_label_check(record: Mapping[str, Any]) -> bool:
+    """Return whether ``auto`` has removed samples although it found none harmful."""
+    is_one_seed = record.get("seeds", 1) == 1
+    return bool(record.get("is_auto") and record.get("no_harm")) and is_one_seed and record["ratio"] < 1
+
+
 def has_joint_causes(record: Mapping[str, Any]) -> bool:
     """Return whether the pruning of a comparison could also gain with random scores."""
     selection = get_selection(record)
@@ -413,7 +421,7 @@ def advise_score_control(record: Mapping[str, Any], stage1: Path) -> str:
     """Return the command that shows what the scores alone gain; empty where the verdict names no other cause."""
     if not has_joint_causes(record) or record.get("is_guessing") or record.get("has_picked_checks"):
         return ""
-    if find_result(record) != "stage2":
+    if find_result(record) != "stage2" or is_by_label_check(record):
         return ""
     if not (flags := record.get("control_flags")):  # older records lack them, and those of a program's objects
         return f"to see what the scores add, repeat the pruning with the method {RANDOM_SCORES}"

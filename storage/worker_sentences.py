@@ -7,7 +7,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from decentralized.storage.sentences import shorten_name
-from decentralized.utils.wording import inflect_noun, spell_list
+from decentralized.utils.wording import count_noun, inflect_noun, spell_list
 
 GUESSING = "the model is no better than guessing"  # an obstacle to the verdict
 MOST_NAMED = 10
@@ -34,6 +34,16 @@ def describe_harmful(names: Sequence[str], obstacle: str | None = None, noun: st
 def describe_worker_verdict(record: Mapping[str, Any]) -> str:
     """Return that line for a workers.json."""
     return describe_harmful([record["workers"][k] for k in record["harmful"]], record["obstacle"])
+
+
+def summarize_worker_verdicts(records: Sequence[Mapping[str, Any]]) -> str:
+    """Return one line for the workers.json of one or several runs."""
+    lines = {describe_worker_verdict(record) for record in records}
+    if len(lines) == 1:
+        return lines.pop()
+    harmed = sum(bool(record["harmful"]) for record in records)
+    judged = sum(not record["obstacle"] for record in records)
+    return f"in {harmed} of {count_noun(judged, 'run')} with a verdict, the data of some worker harm the others, by IF"
 
 
 def describe_removals(record: Mapping[str, Any], method_names: Sequence[str]) -> list[str]:

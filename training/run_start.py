@@ -16,6 +16,7 @@ from decentralized.networks.own_outputs import find_selected_output
 from decentralized.storage.folder_reader import RunFolder
 from decentralized.storage.run_files import read_json, write_json, write_labels, write_partition, write_sources
 from decentralized.storage.tensor_files import write_tensors
+from decentralized.storage.worker_sentences import spell_workers
 from decentralized.training.core.data_split import find_direction
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.core.validation_set import say_unused_fraction
@@ -182,7 +183,9 @@ def describe_job(job: Job, rounds: int) -> list[str]:
     if load_protocol(job.config).has_steps:
         lines.append(f"steps     {describe_steps(job.config)}")
     if remedies := list_remedies(job):
-        lines.append(f"non-IID   countered by {spell_list(remedies)}")
+        lines.append(f"non-IID   {describe_skew(job.config)}countered by {spell_list(remedies)}")
+    if corruptions := list_corruptions(job):
+        lines.append(f"noise     on purpose: {'; '.join(corruptions)}")
     return [*lines, f"model     {describe_model(job)}"]
 
 
@@ -190,6 +193,21 @@ def describe_steps(config: Config) -> str:
     """Return the settings of a step as flags, which a user can copy."""
     names = ["optimizer", "lr", "momentum" if config.optimizer in ("sgd", "nesterov") else "eps", "wd", "batch_size"]
     return " ".join(f"--{name} {getattr(config, name)}" for name in [*names, "scheduler"])
+
+
+def describe_skew(config: Config) -> str:
+    """Return how Dirichlet shards were drawn, as the beginning of a line."""
+    return f"Dirichlet shards (--alpha {config.alpha:g}), " if config.partition_kind == "dirichlet" else ""
+
+
+def list_corruptions(job: Job) -> list[str]:
+    """Return what the flags have done to the training data."""
+    corruptions = []
+    if flipped := job.corruption.get("flipped"):
+        corruptions.append(count_noun(len(flipped), "flipped training label"))
+    if workers := job.corruption.get("bad_workers"):
+        corruptions.append(f"bad data at {spell_workers(list(map(str, workers)))} (--bad_data {job.config.bad_data})")
+    return corruptions
 
 
 def list_remedies(job: Job) -> list[str]:

@@ -7,7 +7,7 @@ gets experiment-2.json and so on.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any
 
@@ -16,6 +16,7 @@ from matplotlib.figure import Figure
 from decentralized.storage.cleaned_files import find_latest
 from decentralized.storage.folder_reader import RunFolder
 from decentralized.storage.run_files import read_json, write_json
+from decentralized.storage.worker_sentences import summarize_worker_verdicts
 from decentralized.utils.process.shell_words import quote_word
 from decentralized.visualization import experiment_table
 from decentralized.visualization.drawing.style import save
@@ -40,6 +41,7 @@ def publish_experiment(folder: Path, record: dict[str, Any], has_plots: bool) ->
     experiment_table.write_csv(csv_path, settings)
     write_latex(latex_path, settings, notes)
     lines = [experiment_table.format_table(settings, experiment)]
+    lines += describe_harmful_workers(folder, experiment)
     lines.append(f"table: {csv_path} and {latex_path.name}")
     if has_plots:
         figures: dict[str, Callable[..., Figure]] = {"loss.png": draw_experiment}
@@ -52,6 +54,15 @@ def publish_experiment(folder: Path, record: dict[str, Any], has_plots: bool) ->
             lines.append(f"figure: {picture} and {for_paper.name}")
         lines.append(f"report: {write_report(folder)}")
     return "\n".join(lines)
+
+
+def describe_harmful_workers(folder: Path, experiment: Mapping[str, Any]) -> list[str]:
+    """Return a line on the verdicts of the runs that have pruned with several workers, or none."""
+    records = [RunFolder(folder / run["folder"]).read_worker_verdict() for run in experiment["runs"]]
+    if not (verdicts := [record for record in records if record and len(record["workers"]) > 1]):
+        return []
+    where = "the run's folder" if len(verdicts) == 1 else "each run's folder"
+    return [f"{summarize_worker_verdicts(verdicts)} (workers.csv in {where})"]
 
 
 def choose_record_path(folder: Path, name: str) -> Path:
@@ -80,7 +91,7 @@ def make_report(folder: Path) -> Report:
         settings = read_settings(folder, experiment)
         head, *rows = experiment_table.tabulate_settings(settings)
         parts: list[Any] = [Table(capitalize(experiment_table.describe_table(settings)), head, rows)]
-        notes = experiment_table.list_table_notes(settings, experiment)
+        notes = experiment_table.list_table_notes(settings, experiment) + describe_harmful_workers(folder, experiment)
         details: list[Any] = [Text(f"{capitalize(note)}.", "note") for note in notes]
         for caption, counts in experiment_table.tabulate_counts(settings).items():
             details.append(Table(capitalize(caption), counts[0], counts[1:]))

@@ -13,7 +13,7 @@ from decentralized.storage import pruning_sentences, sentences
 from decentralized.storage.run_result import Metric
 from decentralized.storage.schema import Experiment
 from decentralized.utils.registry import AUTO, RANDOM_SCORES, get_selection_entry
-from decentralized.utils.significance import estimate_detectable
+from decentralized.utils.significance import POWER, estimate_detectable
 from decentralized.utils.wording import count_noun
 from decentralized.visualization.experiment_results import RANDOM, Entry, Setting
 from decentralized.visualization.paper_table import UNKNOWN
@@ -252,7 +252,7 @@ def describe_detectable(settings: Sequence[Setting], metric: Metric) -> str:
     if not sizes:
         return ""
     size = format_gain(metric, float(np.median(sizes))).removeprefix("+")
-    return f"a difference below about {size} may go undetected (median of the comparisons); more seeds lower this"
+    return f"these tests detect a true difference of about {size} with {100 * POWER:.0f} % power; more seeds lower this"
 
 
 def describe_rule_gains(settings: Sequence[Setting], metric: Metric) -> str:
@@ -271,7 +271,7 @@ def describe_rule_gains(settings: Sequence[Setting], metric: Metric) -> str:
         has_check = get_selection_entry(selection).has_label_check and selection not in unchecked
         rule = f"{selection} with its label check" if has_check else selection
         parts.append(f"{rule} differs from random pruning by {format_gain(metric, float(np.mean(values)))}")
-    return f"with mere random scores, {'; '.join(parts)}" if parts else ""
+    return f"without real scores, {'; '.join(parts)}" if parts else ""
 
 
 def format_gain(metric: Metric, gain: float) -> str:

@@ -37,7 +37,7 @@ def drop_workers(stage1: Stage1) -> dict[str, Any]:
     else:
         workers, label = find_harmful_workers(stage1), HARMFUL
     if workers:
-        print(f"stage 2 lacks the data of {spell_workers([names[k] for k in workers])}")
+        print(f"stage 2 trains without the data of {spell_workers([names[k] for k in workers])}")
     elif not RunFolder(stage1.folder).is_seed:  # a comparison over seeds needs every seed
         write_worker_table(stage1)
         print("no worker is dropped, so there is nothing to train again")

@@ -26,9 +26,9 @@ from decentralized.storage.pruning_sentences import (
     has_fallen_back,
     recommend_stage1,
 )
-from decentralized.storage.run_result import Metric
+from decentralized.storage.run_result import Metric, Result
 from decentralized.storage.score_files import name_with_formula
-from decentralized.storage.sentences import announce_drawing, describe_old_report
+from decentralized.storage.sentences import announce_drawing, compare_forecasts, describe_old_report
 from decentralized.storage.worker_sentences import describe_worker_verdict
 from decentralized.utils.process.shell_words import quote_word
 
@@ -63,6 +63,8 @@ def publish_run(stage1: FinishedRun, results: dict[str, Any], check: SampleRecor
 
 def print_comparison(stage1: FinishedRun, comparison: dict[str, Any]) -> None:
     """Print the table, the verdict and the new models."""
+    if compared := compare_forecasts(Result.of(stage1.summary)):
+        print(f"stage 1: {compared[0]}")
     print(describe_comparison(comparison, has_advice(stage1)))
     if has_advice(stage1) and (advice := advise_score_control(comparison, stage1.run_dir)):
         print(advice)

@@ -68,7 +68,7 @@ def test_the_python_example_of_the_readme_runs_as_printed(tmp_path, monkeypatch,
     printed = capsys.readouterr().out
     assert names["run"].summary["test_accuracy"] > 0.9
     assert "[0 1 2 3 4]" in printed
-    assert "suggested" in printed
+    assert "probability" in printed
 
 
 @pytest.mark.parametrize("typed", [pytest.param(t, marks=pytest.mark.slow) if "hf:" in t else t for t in TYPED])

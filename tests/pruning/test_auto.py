@@ -13,6 +13,7 @@ from decentralized import main, main_pruned
 from decentralized.pruning.choosing.kept_samples import select_kept_samples
 from decentralized.pruning.choosing.sample_table import make_request
 from decentralized.scoring.stage1 import open_stage1
+from decentralized.storage.pruning_sentences import advise_score_control, describe_comparison
 from decentralized.storage.run_files import read_partition
 from decentralized.utils.config.parser import parse
 from decentralized.utils.config.pruning_flags import PruningConfig
@@ -24,7 +25,7 @@ from tests.pruning.tables import choose_for_auto
 LEARNED = "--max_train 700 --epochs 12 --eval_every 1000".split()
 PAIRS = [*LEARNED, "--flip_labels", "0.2", "--flip_kind", "pairs"]
 AUTO = "--train_ratio auto --pruning_algorithm if".split()
-UNUSED_SIGN = "the sign of the scores was not used; this does not show that the labels are right"
+UNUSED_SIGN = "no sample was removed for raising the validation loss; this does not show that the labels are right"
 
 pytestmark = pytest.mark.filterwarnings("ignore:scores of 'if'")
 
@@ -43,7 +44,10 @@ def test_auto_removes_confused_labels_and_marks_them(confused):
     record = load(confused.folder / "comparison_if_auto.json")
     assert record["over_stage1"][1] > 0.05 and record["over_random"][1] > 0.05
     assert "--worker_weights samples weights both alike" in record["verdict"]
-    assert "found none" not in record["verdict"]
+    assert "found none" not in record["verdict"] and "a gain may come from" in record["verdict"]
+    without_harm = record | {"no_harm": ["none was found"]}
+    assert "the label check has chosen all removed samples" in describe_comparison(without_harm, True)
+    assert advise_score_control(record, confused.run_dir) and not advise_score_control(without_harm, confused.run_dir)
     table = pd.read_csv(confused.folder / "scores.csv")
     assert (table["kept_if_auto"] != (table["is_harmful_if"] | table["is_wrong_if"])).all()
     assert table.query("is_harmful_if")["is_flipped"].mean() > 0.7
@@ -72,7 +76,7 @@ def test_the_verdict_says_what_follows_if_no_harm_is_found(tmp_path, capsys, fla
 ])  # fmt: skip
 def test_seeds_and_experiments_say_it_too(tmp_path, capsys, flags, beginning):
     folder = prune(tmp_path, *LEARNED, "--pruning_algorithm", "if", "--val_fraction", "0.03", *flags.split())
-    finding = f"{beginning} for harmful samples, which raise the validation loss, found none, so {UNUSED_SIGN}"
+    finding = f"{beginning} for harmful samples found none, so {UNUSED_SIGN}"
     assert finding in capsys.readouterr().out
     assert "--plots" not in flags or UNUSED_SIGN in (folder / "report.html").read_text()
 

@@ -9,7 +9,7 @@ from decentralized import main_pruned
 from decentralized.attribution.worker_harm import WorkerSums, find_judged_classes, judge_workers, sum_influences
 from decentralized.pruning.jobs.dropped_workers import find_worker
 from decentralized.storage.run_files import read_partition
-from decentralized.storage.worker_sentences import describe_removals
+from decentralized.storage.worker_sentences import describe_removals, summarize_worker_verdicts
 from decentralized.utils.errors import UsageError
 from decentralized.visualization.plots.figures import list_figures
 from decentralized.visualization.report import write_report
@@ -154,3 +154,21 @@ def test_a_pruning_says_why_there_is_no_verdict(tmp_path, capsys, flags, reason)
 def test_workers_that_cannot_be_dropped_are_refused(tmp_path, capsys, flags):
     assert "--drop_workers" in refused(capsys, main_pruned.main(arguments(tmp_path, "--drop_workers", *flags.split())))
     assert not (tmp_path / "run" / "stage1").exists()
+
+
+@pytest.mark.slow
+def test_an_experiment_names_the_worker_that_the_flags_have_spoiled(tmp_path, capsys):
+    prune(tmp_path, *FLIPPED, "--pruning_algorithm", "if", "delete", "--train_ratio", "0.9")
+    [bad] = load(next(tmp_path.rglob("stage1/corruption.json")))["bad_workers"]
+    line = f"data of worker {bad} harm the others"
+    assert line in capsys.readouterr().out
+    assert line in write_report(next(tmp_path.rglob("experiment"))).read_text(encoding="utf-8")
+
+
+def test_several_runs_share_a_line():
+    named, clean, unjudged = (
+        {"workers": ["0", "1"], "harmful": harmful, "obstacle": obstacle}
+        for harmful, obstacle in (([1], None), ([], None), ([], "the model guesses"))
+    )
+    assert summarize_worker_verdicts([clean, clean]).startswith("no worker's data")
+    assert summarize_worker_verdicts([named, clean, unjudged]).startswith("in 1 of 2 runs with a verdict")

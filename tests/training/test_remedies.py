@@ -89,7 +89,7 @@ def test_the_printed_command_separates_the_scores_from_the_selection(capsys, cop
     assert "--pruning_algorithm if random_scores" in (run / "report.html").read_text()
     before = {path.name: load(path / "summary.json") for path in run.glob("stage2*")}
     assert main_pruned.main([*shlex.split(command), "--no-plots"]) == 0
-    assert "with mere random scores" in capsys.readouterr().out
+    assert "without real scores" in capsys.readouterr().out
     after = {path.name: load(path / "summary.json") for path in run.glob("stage2*")}
     [new] = after.keys() - before.keys()
     assert "random_scores" in new and before.items() <= after.items()

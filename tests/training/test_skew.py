@@ -245,9 +245,11 @@ def test_workers_with_one_class_each_learn_with_batch_norm(tmp_path, own_network
 
 @pytest.mark.slow
 def test_a_run_resumes_and_stores_an_ordinary_network(tmp_path, own_network, capsys):
-    flags = *own_network, "--logit_adjustment", 0.5, "--batch_size", 8, "--no-quiet"
+    flags = *own_network, "--logit_adjustment", 0.5, "--batch_size", 8, "--flip_labels", 0.1, "--no-quiet"
     train_until_killed(tmp_path, 25, *flags)
-    [line] = [line for line in capsys.readouterr().err.splitlines() if line.startswith("non-IID")]
+    said = capsys.readouterr().err
+    assert "Dirichlet shards (--alpha" in said and "flipped training labels" in said
+    [line] = [line for line in said.splitlines() if line.startswith("non-IID")]
     assert all(flag in line for flag in ("--batches proportional", "--batch_norm shared", "--logit_adjustment 0.5"))
     assert main.main(["--results_dir", str(tmp_path), "--run_name", "run", "--resume"]) == 0
     stage, again = tmp_path / "run/stage1", ["--results_dir", str(tmp_path), "--run_name", "again"]

@@ -30,8 +30,9 @@ def fit_to_late_losses(axes: Axes) -> bool:
     margin = MARGIN * (highest_late - lowest_edge)
     top = highest_late + margin
     axes.set_ylim(max(lowest_edge - margin, min(lowest, 0)), top)
-    entries = [int(np.argmax(curve_T2[:, 1] <= top)) for curve_T2 in curves]  # the first point of each in the panel
-    first_epoch = min(float(curve_T2[max(0, entry - 1), 0]) for curve_T2, entry in zip(curves, entries, strict=True))
+    # The axis begins where the last curve has entered the panel, so that none is cut off.
+    entries = [curve_T2[np.argmax(curve_T2[:, 1] <= top), 0] for curve_T2 in curves if curve_T2[0, 1] > top]
+    first_epoch = max(entries, default=min(curve_T2[0, 0] for curve_T2 in curves))
     last_epoch = max(curve_T2[-1, 0] for curve_T2 in curves)
     axes.set_xlim(first_epoch, last_epoch + MARGIN * (last_epoch - first_epoch))
     return True

@@ -207,7 +207,7 @@ def test_with_clean_labels_nothing_is_trained(tmp_path):
     team = train_team(tmp_path, [make_animals(k, is_confused=False) for k in range(3)])
     lines, _ = prune(team)
     assert all("nothing was removed" in text and text.endswith("stage1/model.safetensors") for text in lines)
-    assert all("sign of the scores was not used" in text and "with 93 validation samples" in text for text in lines)
+    assert all("no sample was removed for raising" in text and "with 93 validation samples" in text for text in lines)
     assert not list(tmp_path.glob("results/*/pruning_*/pruned"))
 
 
