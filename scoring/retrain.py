@@ -142,6 +142,8 @@ class StoredResults:
     def __init__(self, stage1: Stage1, name: str, settings: dict[str, Any]):
         run = {"run": stage1.job.identity["digest"], "execution": stage1.job.execution.to_json()}
         self.settings = {**run, **settings}
+        if stage1.config.aggregation != "mean" or stage1.config.byzantine:  # format 18 mixed only the first replica
+            self.settings["mixes_all_replicas"] = True
         self.stage1 = stage1
         self.path = stage1.folder / f"{name}-{digest_json(self.settings)[:12]}.json"
         self.values: dict[int, float] = {}

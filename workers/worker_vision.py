@@ -333,20 +333,19 @@ class Fleet:
     ) -> None:
         """A gossip step under a robust rule, in which bad workers send what they please. ``isolate``: who
         sends a row that is not finite is heard no more, from this step on."""
-        source_ND, target = self.all_rows(), self._spare(self.rows_RD)
-        sent = {} if byzantine is None else sent_rows(byzantine, source_ND, round_index, self.seed)
-        garbage = {k for k, row_D in sent.items() if not bool(row_D.isfinite().all())} if isolate else set()
-        if garbage - self.isolated:
-            self.isolated |= garbage
-            matrix = without_workers(matrix, self.isolated)
-        sent = {k: row_D for k, row_D in sent.items() if k not in self.isolated}
-        robust_mix(
-            self.engine, rule, matrix, source_ND, target, np.arange(self.owned.start, self.owned.stop), sent=sent
-        )
+        target, receivers = self._spare(self.rows_RD), np.arange(self.owned.start, self.owned.stop)
+        for source_ND, target_nD in zip(self.all_rows().chunk(self.replicas), target.chunk(self.replicas), strict=True):
+            sent = {} if byzantine is None else sent_rows(byzantine, source_ND, round_index, self.seed)
+            garbage = {k for k, row_D in sent.items() if not bool(row_D.isfinite().all())} if isolate else set()
+            if garbage - self.isolated:
+                self.isolated |= garbage
+                matrix = without_workers(matrix, self.isolated)
+            sent = {k: row_D for k, row_D in sent.items() if k not in self.isolated}
+            robust_mix(self.engine, rule, matrix, source_ND, target_nD, receivers, sent=sent)
         self.rows_RD, self._spare_RD = target, self.rows_RD
 
     def all_rows(self) -> Tensor:
-        """The rows of all workers [N, D], of one replica."""
+        """The rows of all workers [M N, D], wherever they live."""
         return self.rows_RD
 
     def gather_rows(self, source: Tensor) -> Tensor:

@@ -132,6 +132,14 @@ def test_if_prunes_and_is_audited_under_robust_aggregation(tmp_path):
     assert len(list(tmp_path.glob("run/stage2_if*/summary.json"))) == 1
 
 
+@pytest.mark.parametrize("flags", [{"aggregation": "median"}, {"aggregation": "clipped", "byzantine": "1:noise"}])
+def test_robust_retrainings_side_by_side_equal_single_ones(flags):
+    job = digits_job(**TINY, **flags)
+    weights_Mn = mask_samples(job.sample_weights_n, [shard.tolist() for shard in job.shards[:3]])
+    alone = [train_replicas(job, 2, weights_1n).rows_RD for weights_1n in weights_Mn.split(1)]
+    torch.testing.assert_close(train_replicas(job, 2, weights_Mn).rows_RD, torch.cat(alone))
+
+
 @pytest.mark.parametrize("flags", [{"protocol": "fedasync"}, {"aggregation": "median", "byzantine": "1:noise"}])
 def test_if_reads_the_model_of_the_run_and_not_the_mean_of_all_workers(flags):
     job = digits_job(**flags)

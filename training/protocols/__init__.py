@@ -218,7 +218,7 @@ class Protocol(ABC):
             self.decide(fleet, job, r)
             plan = self.plan(job, r)
             loss_R = train_round(fleet, plan)
-            if job.config.on_bad_worker == "isolate":
+            if job.config.on_bad_worker == "isolate" and fleet.replicas == 1:  # one replica must not change another
                 fleet.isolate(loss_R)
             mix_round(fleet, job, plan, r)
             yield finished(fleet, plan, r + 1, loss_R)
