@@ -30,7 +30,7 @@ FARTHEST_PUBLISHED = 16
 FARTHEST_WITH_ADAM = 0.1
 
 MEANING_OF_CENTRED = (
-    "centred: our variant, which uses only late checkpoints and subtracts a tenth of the training gradient from the "
+    "centred: our variant, which uses only late checkpoints and subtracts part of the training gradient from the "
     "validation gradient"
 )
 

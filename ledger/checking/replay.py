@@ -226,6 +226,8 @@ class Replay:
     def judge(self, again: Again, odd: list[int]) -> None:
         """Some sent other rows than they should have."""
         if not self.agrees(again) and not self.comes_to_the_same(again.round):
+            if self.checked.is_older:
+                raise decline_older("this version or this machine does not reproduce its records")
             raise CannotJudge(
                 f"round {again.round}: this machine does not reproduce any worker bitwise (another processor, library "
                 "or number of threads?): cannot judge"

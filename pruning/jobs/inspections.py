@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import dataclasses
 from typing import Any
 
 from decentralized.pruning.jobs import prune
@@ -38,7 +39,7 @@ def inspect_stage1(stage1: Stage1) -> dict[str, Any]:
     reliability.introduce_stage1(stage1)
     prune.check_ratios(stage1)
     if config.compare_alone:
-        train_baselines(config, stage1.summary, [stage1.run_dir])
+        train_baselines(dataclasses.replace(config, drop_workers=()), stage1.summary, [stage1.run_dir])
         if comparison := choose_comparison([RunFolder(stage1.run_dir)]):
             print(describe_alone_comparison(comparison))
     if config.audit:

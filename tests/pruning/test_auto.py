@@ -13,8 +13,9 @@ from decentralized import main, main_pruned
 from decentralized.pruning.choosing.kept_samples import select_kept_samples
 from decentralized.pruning.choosing.sample_table import make_request
 from decentralized.scoring.stage1 import open_stage1
-from decentralized.storage.pruning_sentences import advise_score_control, describe_comparison
+from decentralized.storage.pruning_sentences import advise_score_control, describe_verdict
 from decentralized.storage.run_files import read_partition
+from decentralized.storage.run_result import Metric
 from decentralized.utils.config.parser import parse
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.errors import UsageError
@@ -46,7 +47,7 @@ def test_auto_removes_confused_labels_and_marks_them(confused):
     assert "--worker_weights samples weights both alike" in record["verdict"]
     assert "found none" not in record["verdict"] and "a gain may come from" in record["verdict"]
     without_harm = record | {"no_harm": ["none was found"]}
-    assert "the label check has chosen all removed samples" in describe_comparison(without_harm, True)
+    assert "label check has chosen all removed samples" in describe_verdict(without_harm, Metric.of(record["stage1"]))
     assert advise_score_control(record, confused.run_dir) and not advise_score_control(without_harm, confused.run_dir)
     table = pd.read_csv(confused.folder / "scores.csv")
     assert (table["kept_if_auto"] != (table["is_harmful_if"] | table["is_wrong_if"])).all()

@@ -165,6 +165,12 @@ def test_an_experiment_names_the_worker_that_the_flags_have_spoiled(tmp_path, ca
     assert line in write_report(next(tmp_path.rglob("experiment"))).read_text(encoding="utf-8")
 
 
+@pytest.mark.slow
+def test_workers_are_dropped_beside_the_baseline_of_training_alone(tmp_path):
+    folder = prune(tmp_path, "--no-control", "--compare_alone", "--drop_workers", "0")
+    assert (folder / "alone/summary.json").is_file() and (folder / "stage2_without_0/summary.json").is_file()
+
+
 def test_several_runs_share_a_line():
     named, clean, unjudged = (
         {"workers": ["0", "1"], "harmful": harmful, "obstacle": obstacle}
