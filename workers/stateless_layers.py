@@ -3,10 +3,15 @@ operators, convolutions that know what has tangents."""
 
 from __future__ import annotations
 
+import copy
+from collections.abc import Callable
+from typing import Any
+
 import torch
 from torch import Tensor, nn
 from torch.autograd import forward_ad
 from torch.nn.utils import parametrizations
+from torch.overrides import TorchFunctionMode
 
 from decentralized.networks.frozen_parts import is_fixed
 from decentralized.workers.engines.row_layout import shell
@@ -18,30 +23,44 @@ class OpenBatchNorm(nn.Module):
     Training: normalizes as usual, updates nothing, and leaves the batch's (mean, unbiased variance) in
     ``batch_statistics``. Evaluation: normalizes by the running statistics, differentiably (PyTorch's own
     kernel treats them as constants).
+
+    It is mixed into the layer's own class, which may do more than normalize: that of timm also activates.
     """
 
-    def __init__(self, original: nn.modules.batchnorm._BatchNorm):
-        super().__init__()
-        self.weight, self.bias, self.eps = original.weight, original.bias, original.eps
-        self.register_buffer("running_mean", original.running_mean)
-        self.register_buffer("running_var", original.running_var)
-        self.batch_statistics: tuple[Tensor, Tensor] | None = None
+    batch_statistics: tuple[Tensor, Tensor] | None = None
 
-    def forward(self, x: Tensor) -> Tensor:
+    def forward(self, *inputs: Any, **keywords: Any) -> Any:
+        with _Replacing(nn.functional.batch_norm, self.normalize):
+            return super().forward(*inputs, **keywords)
+
+    def normalize(
+        self, x: Tensor, mean: Tensor, variance: Tensor, weight: Tensor | None, bias: Tensor | None, training: bool,
+        momentum: float, eps: float,
+    ) -> Tensor:  # fmt: skip
+        """Return what ``batch_norm`` would."""
         shape = (1, -1) + (1,) * (x.dim() - 2)
-        if not self.training:
-            mean, variance = self.running_mean, self.running_var
-        else:  # from plain operations: the forward-mode rule of F.batch_norm takes its statistics for constants
+        if training:  # from plain operations: the forward-mode rule of F.batch_norm takes its statistics for constants
             dims = [d for d in range(x.dim()) if d != 1]
             wide = x if x.dtype == torch.float64 else x.float()
             variance, mean = torch.var_mean(wide, dims, correction=0)
             count = x.numel() // x.shape[1]
             self.batch_statistics = (mean, variance * (count / (count - 1)))
-        scale = (variance + self.eps).rsqrt()
-        if self.weight is not None:
-            scale = scale * self.weight
-        shift = -mean * scale if self.bias is None else self.bias - mean * scale
+        scale = (variance + eps).rsqrt()
+        if weight is not None:
+            scale = scale * weight
+        shift = -mean * scale if bias is None else bias - mean * scale
         return (x * scale.view(shape) + shift.view(shape)).to(x.dtype)
+
+
+class _Replacing(TorchFunctionMode):
+    """Call another function in the place of one of PyTorch."""
+
+    def __init__(self, replaced: Callable[..., Tensor], replacement: Callable[..., Tensor]):
+        super().__init__()
+        self.replaced, self.replacement = replaced, replacement
+
+    def __torch_function__(self, func: Callable[..., Any], types: Any, args: Any = (), kwargs: Any = None) -> Any:
+        return (self.replacement if func is self.replaced else func)(*args, **(kwargs or {}))
 
 
 class OpenConv2d(nn.Conv2d):
@@ -133,5 +152,7 @@ def opened(model: nn.Module, train: bool, vmapped: bool = False) -> nn.Module:
             continue
         if isinstance(module, nn.modules.batchnorm._BatchNorm) and module.running_mean is not None:
             path, _, leaf = name.rpartition(".")
-            setattr(model.get_submodule(path), leaf, OpenBatchNorm(module).train(module.training))
+            layer = copy.deepcopy(module)
+            layer.__class__ = type(type(module).__name__, (OpenBatchNorm, type(module)), {})
+            setattr(model.get_submodule(path), leaf, layer)
     return model
