@@ -60,18 +60,7 @@ def plan_cells(cells: Sequence[Cell], work: Work, is_in_process: bool) -> list[C
     if first.cluster and not first.cluster.startswith("local:"):  # other machines, of which nothing is known here
         return list(cells)
 
-    of_setting: dict[str, Needs] = {}
-    for setting, cell in {str(cell.settings): cell for cell in cells}.items():
-        with contextlib.suppress(UsageError), refuse_without_memory():  # the cell reports it in its turn
-            job = build(resolve_workers(cell.config))
-            check_memory(job)
-            for line in [] if first.quiet else [f"data      {describe_data(job)}", f"model     {describe_model(job)}"]:
-                say_once(line)
-            for line in [*(f"left out: {note}" for note in job.dataset.skipped), *list_data_notes(job)]:
-                say_once(line)
-            work.introduce(job)
-            of_setting[setting] = measure_needs(job)
-            job.engine.close()
+    of_setting = introduce_settings(cells, work)
     waiting = [cell for cell in cells if finished[cell.name] < trainings and str(cell.settings) in of_setting]
     if not waiting:
         return list(cells)
@@ -88,6 +77,24 @@ def plan_cells(cells: Sequence[Cell], work: Work, is_in_process: bool) -> list[C
         return list(cells)
     placement = {"cluster": f"local:{processes}", "threads": max(need.cores for need in needs)}
     return [dataclasses.replace(cell, config=dataclasses.replace(cell.config, **placement)) for cell in cells]
+
+
+def introduce_settings(cells: Sequence[Cell], work: Work) -> dict[str, Needs]:
+    """Print the data and the network of each setting, and return what it needs. A faulty one is left out."""
+    of_setting = {}
+    for setting, cell in {str(cell.settings): cell for cell in cells}.items():
+        with contextlib.suppress(UsageError), refuse_without_memory():  # the cell reports it in its turn
+            job = build(resolve_workers(cell.config))
+            check_memory(job)
+            if not cell.config.quiet:
+                say_once(f"data      {describe_data(job)}")
+                say_once(f"model     {describe_model(job)}")
+            for line in [*(f"left out: {note}" for note in job.dataset.skipped), *list_data_notes(job)]:
+                say_once(line)
+            work.introduce(job)
+            of_setting[setting] = measure_needs(job)
+            job.engine.close()
+    return of_setting
 
 
 def measure_needs(job: Job) -> Needs:
