@@ -197,7 +197,7 @@ def describe_wrong_count(record: SampleRecord) -> str:
     wrong, trained = int(record.judgement.is_wrong_m.sum()), int(record.is_wrong_n.sum())
     check = "pretrained judge" if record.judge else "label check"
     if not wrong:
-        return f"the {check} finds no wrong label, but it relies on predictions and can miss systematic label noise"
+        return f"the {check} finds no wrong label; it compares labels with predictions, and can miss systematic noise"
     in_training = "" if wrong == trained else f" ({trained:,} in training)"
     return f"the {check} finds {count_noun(wrong, 'probably wrong label')}{in_training}"
 
@@ -254,7 +254,7 @@ def describe_removal(
     else:
         line = f"{pruning} {'removes' if share == AUTO else 'first removes'} the {samples}"
     if excused := len(np.setdiff1d(np.flatnonzero(record.is_wrong_n), unsound_ids)):
-        line += f"; {count_noun(excused, 'wrong label')} may stay, for lowering the validation loss or having no weight"
+        line += f"; it spares {count_noun(excused, 'suspect label')} whose removal would not lower the validation loss"
     return [*lines, line]
 
 

@@ -27,7 +27,7 @@ from decentralized.utils.registry import (
 from decentralized.utils.user_code import short
 
 CLASSES = "one class per sample"
-MEANING_OF_AUTO = "removes the harmful samples and the wrong labels, and keeps all others"
+MEANING_OF_AUTO = "removes the samples that seem harmful or mislabelled, and keeps all others"
 
 
 def choose_selection(config: PruningConfig, job: Job, ratio: Share, asked: str | None) -> str:

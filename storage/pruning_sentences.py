@@ -80,7 +80,7 @@ LOSS = Metric("loss", higher_is_better=False)
 NO_CHECK = "the samples were chosen without the label check"
 REWEIGHTED = (
     "the retraining weights each worker by its number of samples, whereas the first training weighted all workers "
-    "equally (--worker_weights samples weights both alike)"
+    "equally (to weight both alike, give the first one --worker_weights samples)"
 )
 COVER, INFLUENTIAL = "cover", "influential"  # the rules of triage, as records name them
 OF_TRIAGE = {
@@ -340,9 +340,9 @@ def _list_caveats(record: Mapping[str, Any]) -> list[str]:
     caveats += describe_triage(record.get("triage"), record["algorithm"])
     caveats += _describe_missing_evidence(record)
     if is_by_label_check(record):
-        caveats.append("the label check has chosen all removed samples, so a gain does not come from the scores")
+        caveats.append("the label check has chosen all removed samples, so the scores made no difference")
     elif has_joint_causes(record):
-        caveats.append(f"a gain may come from {name_causes(record['selection'])}, and not only from the scores")
+        caveats.append(f"a difference may come from {name_causes(record['selection'])}, and not only from the scores")
     if record.get("is_reweighted"):
         caveats.append(REWEIGHTED)
     if record["algorithm"] != "noprune":

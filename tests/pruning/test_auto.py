@@ -44,8 +44,8 @@ def count_kept(stage):
 def test_auto_removes_confused_labels_and_marks_them(confused):
     record = load(confused.folder / "comparison_if_auto.json")
     assert record["over_stage1"][1] > 0.05 and record["over_random"][1] > 0.05
-    assert "--worker_weights samples weights both alike" in record["verdict"]
-    assert "found none" not in record["verdict"] and "a gain may come from" in record["verdict"]
+    assert "give the first one --worker_weights samples" in record["verdict"]
+    assert "found none" not in record["verdict"] and "a difference may come from" in record["verdict"]
     without_harm = record | {"no_harm": ["none was found"]}
     assert "label check has chosen all removed samples" in describe_verdict(without_harm, Metric.of(record["stage1"]))
     assert advise_score_control(record, confused.run_dir) and not advise_score_control(without_harm, confused.run_dir)
