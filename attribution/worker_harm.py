@@ -8,8 +8,13 @@ The score is a sum over two kinds of samples, and its interval allows for the ch
 - Other validation samples would give another score. The spread over their folds shows by how much.
 - So would other samples of the worker. A clean worker with few classes can owe a negative sum to a handful of them.
 
-A worker is harmful if its whole interval is below zero, and below what as many samples of the others score. The second
-condition spares the workers of an overfitted model, in which all data seem to harm.
+A worker is harmful if both of these hold:
+
+1. Its whole interval is below what as many samples of the others score. This spares the workers of an overfitted model,
+   in which all data seem to harm.
+2. Its score is negative, and that is no chance. Either the whole interval is below zero, or the model also fits its
+   samples worse than those of the others. A clean worker seldom has both a negative score and a poor fit: rare classes
+   are fitted poorly but help, and common ones may harm but are fitted well.
 
 Validation samples that are drawn from an owner's rows share its mistakes, so only those of the others judge it. They
 have fewer of the classes that it specializes in, and right labels of these would seem to harm. So such classes do not
@@ -38,6 +43,7 @@ class WorkerSums:
 
     score: float
     variance: float
+    misfit: float  # the sum of the absolute residuals of its samples
 
 
 class WorkerVerdict(NamedTuple):
@@ -55,22 +61,31 @@ def find_judged_classes(judging_C: np.ndarray, all_C: np.ndarray) -> np.ndarray:
     return (judging_C > 0) & (judging_C * all_C.sum() >= SMALLEST_SHARE * all_C * judging_C.sum())
 
 
-def sum_influences(by_sample_m: np.ndarray, by_fold_G: np.ndarray) -> WorkerSums:
-    """Return a worker's sums. Both arrays add up to its score: over its samples, and over the folds."""
+def sum_influences(by_sample_m: np.ndarray, by_fold_G: np.ndarray, residuals_mC: np.ndarray) -> WorkerSums:
+    """Return a worker's sums. The first two arrays add up to its score: over its samples, and over the folds."""
     variance = sum(len(parts) * parts.var(ddof=1) for parts in (by_sample_m, by_fold_G) if len(parts) > 1)
-    return WorkerSums(float(by_sample_m.sum()), float(variance))
+    return WorkerSums(float(by_sample_m.sum()), float(variance), float(np.abs(residuals_mC).sum()))
 
 
 def judge_workers(sums: Sequence[WorkerSums], sizes: Sequence[int], G: int | np.ndarray) -> WorkerVerdict:
     """Return the verdict on two or more workers, which have so many training samples. ``G`` may differ by worker."""
     score_N = np.array([one.score for one in sums])
     error_N = np.sqrt([one.variance for one in sums])
+    misfit_N = np.array([one.misfit for one in sums])
     size_N = np.array(sizes)
     tail = (1 - LEVEL) / (2 * len(sums))  # Bonferroni
     margin_N = error_N * scipy.stats.t.isf(tail, np.minimum(size_N, G) - 1)
-    like_others_N = size_N * (score_N.sum() - score_N) / (size_N.sum() - size_N)
     high_N = score_N + margin_N
-    return WorkerVerdict(score_N, score_N - margin_N, high_N, high_N < np.minimum(like_others_N, 0))
+
+    is_below_others_N = high_N < expect_from_others(score_N, size_N)
+    is_misfitted_N = misfit_N > expect_from_others(misfit_N, size_N)
+    is_negative_N = (high_N < 0) | ((score_N < 0) & is_misfitted_N)
+    return WorkerVerdict(score_N, score_N - margin_N, high_N, is_below_others_N & is_negative_N)
+
+
+def expect_from_others(sum_N: np.ndarray, size_N: np.ndarray) -> np.ndarray:
+    """Return the sum that each worker would have if its samples were like those of the others."""
+    return size_N * (sum_N.sum() - sum_N) / (size_N.sum() - size_N)
 
 
 def list_verdict_rows(names: Sequence[str], verdict: WorkerVerdict | None) -> list[Sequence[object]]:

@@ -39,7 +39,7 @@ OPEN_IN_PRUNING = (
     "your flags",
     "whether you gave validation samples, and whether you have scores",
     "how many samples you keep, which under 'auto' tells how many seem harmful or wrong",
-    "the sum of your samples' scores and its variance, which tell whether your data harm the others",
+    "the sum of your samples' scores, its variance and your training error, which tell whether your data harm",
     "from the first owner, the eigenvectors of a total that all know",
 )
 FOR_VERDICT = "whether your trusted samples seem picked; your test samples and hits by class, and your AUROC"

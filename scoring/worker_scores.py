@@ -115,7 +115,7 @@ def sum_by_worker(stage1: Stage1, target: str) -> list[WorkerSums]:
             scores_k = (inputs_kA @ solve(residuals_jC.T @ inputs_jA).T * residuals_kC).sum(1)
         direction_CA = solve(residuals_kC.T @ inputs_kA)
         parts_j = (inputs_jA @ direction_CA.T * residuals_jC).sum(1)
-        sums.append(sum_influences(scores_k.cpu().numpy(), parts_j.cpu().numpy()))
+        sums.append(sum_influences(scores_k.cpu().numpy(), parts_j.cpu().numpy(), residuals_kC.cpu().numpy()))
     return sums
 
 

@@ -100,7 +100,8 @@ class TeamInfluence(harm.Team):
         curvature = self.fit_curvature(self.layer_CA, inputs_mA, self.task.weights(layer.train_targets))
         influences_mG = harm.measure_fold_influences(curvature, gradients, inputs_mA, layer.train_residuals)
         influences_mG *= is_tested_m[:, None] / (self.team_size * judges)
-        sums = self.pool.share([worker_harm.sum_influences(influences_mG.sum(1), influences_mG.sum(0))])
+        residuals_mC = layer.train_residuals.cpu().numpy()[is_tested_m]
+        sums = self.pool.share([worker_harm.sum_influences(influences_mG.sum(1), influences_mG.sum(0), residuals_mC)])
         return worker_harm.judge_workers([sums[k] for k in range(len(sizes))], sizes, folds.G)
 
     # ---- the sums of the test of harm -------------------------------------------------------------------------------

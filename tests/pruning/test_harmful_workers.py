@@ -20,8 +20,9 @@ TRAINED = ("--epochs", "12", "--no-control")
 FLIPPED = (*TRAINED, "--bad_data", "1:label_flip")
 
 
-def name_harmful(scores, variance=0.01, sizes=(100, 100, 100)):
-    verdict = judge_workers([WorkerSums(score, variance) for score in scores], sizes, G=100)
+def name_harmful(scores, variance=0.01, sizes=(100, 100, 100), errors=(1, 1, 1)):
+    sums = [WorkerSums(score, variance, error * size) for score, error, size in zip(scores, errors, sizes, strict=True)]
+    verdict = judge_workers(sums, sizes, G=100)
     return np.flatnonzero(verdict.is_harmful_N).tolist()
 
 
@@ -34,10 +35,17 @@ def test_a_worker_is_harmful_if_it_is_clearly_worse_than_nothing_and_than_the_ot
     assert name_harmful([1, -1, 1], sizes=(100, 1, 100)) == []
 
 
+def test_a_poor_fit_confirms_a_negative_score_but_accuses_nobody_alone():
+    assert name_harmful([1, -0.1, 1], errors=(1, 3, 1)) == [1]
+    assert name_harmful([1, -0.1, 1], errors=(1, 0.5, 1)) == []  # common classes
+    assert name_harmful([1, 0.1, 1], errors=(1, 3, 1)) == []  # rare classes
+    assert name_harmful([0, -0.1, 0], errors=(1, 3, 1)) == []
+
+
 def test_a_few_samples_do_not_make_a_worker_harmful():
-    by_fold_G, helpful = np.full(50, -0.02), WorkerSums(1, 0.01)
+    by_fold_G, helpful = np.full(50, -0.02), WorkerSums(1, 0.01, 1)
     for by_sample_m, is_harmful in (np.full(100, -0.01), True), (np.r_[-0.5, -0.5, np.zeros(98)], False):
-        verdict = judge_workers([sum_influences(by_sample_m, by_fold_G), helpful], [100, 100], G=50)
+        verdict = judge_workers([sum_influences(by_sample_m, by_fold_G, np.zeros(1)), helpful], [100, 100], G=50)
         assert verdict.is_harmful_N.tolist() == [is_harmful, False]
 
 

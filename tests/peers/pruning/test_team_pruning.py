@@ -422,7 +422,8 @@ def test_two_prunings_send_only_what_is_listed_and_use_no_mask_twice(tmp_path, m
             eigenvectors += 1
         else:
             fields.update(*map(json.loads, messages.values()))
-    assert fields == {"flags", "has_checked_samples", "has_scores", "is_current", "samples", "score", "variance"}
+    of_verdict = {"score", "variance", "misfit"}
+    assert fields == {"flags", "has_checked_samples", "has_scores", "is_current", "samples", *of_verdict}
     assert eigenvectors == 4
 
 
