@@ -14,6 +14,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import decentralized
+from decentralized.storage.folder_reader import RunFolder
 from decentralized.utils.errors import UsageError
 
 DIGITS = {"bonn": (0, 1, 2, 3), "graz": (4, 5, 6), "lyon": (7, 8, 9)}  # most samples of each owner are these
@@ -45,8 +46,8 @@ def run_demo(results: Path) -> None:
     if len({path.read_bytes() for path in folder.glob("**/results/*/**/model.*") if path.parent.name != "alone"}) > 1:
         raise UsageError(f"the model files in {folder} differ: please report this, with your processor and versions.")
     print("\nAll three owners and the simulation have the same model file, although graz was killed.")
-    for report in folder.glob("bonn/results/*/report.html"):
-        print(f"bonn's report: {report}")
+    for run in folder.glob("bonn/results/team-*"):
+        print(f"bonn's report: {RunFolder(run).report_path}")
 
 
 def write_digits(folder: Path) -> None:

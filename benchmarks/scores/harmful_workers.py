@@ -1,8 +1,8 @@
 """Which measure finds the workers that harm the others, how often does the verdict err, and which remedy is best?
 
     python -m benchmarks.scores.harmful_workers --runs 2                      all measures against retraining
-    python -m benchmarks.scores.harmful_workers --study verdict --first 10    rates of the verdict, on unused seeds
-    python -m benchmarks.scores.harmful_workers --study remedies --first 10   stage 2 without workers or samples
+    python -m benchmarks.scores.harmful_workers --study verdict --first 20    rates of the verdict, on unused seeds
+    python -m benchmarks.scores.harmful_workers --study remedies --first 20   stage 2 without workers or samples
 
 With --cifar FOLDER (benchmarks/cifar_arrays.py), 4,000 images of CIFAR-10 replace the digits. Each run has its own
 seed, and eight workers. Every number is stored, so the same command continues.
@@ -60,7 +60,7 @@ REMEDIES = ("without_harmful", "without_planted", "without_random", "pruned_samp
 class Options(OwnOptions):
     study: str = option("measures", "what to measure", names=("measures", "verdict", "remedies"))
     cifar: str | None = option(None, "folder with cifar10.npz")
-    first: int = option(0, "number of the first run of each setting; the verdict was designed on 0 to 3")
+    first: int = option(0, "first run of each setting; the verdict was designed below 20, on CIFAR below 15")
     runs: int = option(1, "runs of each setting", POSITIVE)
     alphas: tuple[float, ...] = option(ALPHAS, "skews of the classes", choices=ALPHAS)
     plantings: tuple[str, ...] = option(tuple(PLANTINGS), "bad workers", names=PLANTINGS)

@@ -42,7 +42,7 @@ OUTCOMES = ("bad owner named", "the same if its own rows judge too", "a clean ow
 
 class Options(OwnOptions):
     sites: str | None = option(None, "a table with natural owners, in the columns owner and label")
-    first: int = option(100, "seed of the first run; the verdict was designed on seeds below 100")
+    first: int = option(200, "seed of the first run; the verdict was designed on seeds below 200")
     runs: int = option(10, "runs of each table with a bad owner; twice as many are clean", POSITIVE)
     tables: tuple[str, ...] = option(TABLES, "the data; sites needs --sites", names=TABLES)
     val_fraction: float = option(0.1, "share of the rows that validate")

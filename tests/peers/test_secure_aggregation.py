@@ -99,7 +99,7 @@ def test_a_round_is_one_masked_sum_that_survives_a_kill_and_changes_next_to_noth
 def test_a_new_team_is_masked_and_says_what_that_costs(tmp_path, cards, flags, count, growth):
     team = make_team(tmp_path / "team.json", cards[:count], flags)
     assert team.terms.secure_aggregation
-    assert f"sends {growth} times as many bytes, and no owner can leave" in read_line(team)
+    assert f"sends {growth} times as many bytes, and if an owner stops, all wait" in read_line(team)
 
 
 @pytest.mark.parametrize("flags, count, terms, cause", [
