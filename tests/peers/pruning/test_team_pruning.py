@@ -373,7 +373,7 @@ def test_test_labels_decide_nothing(pruned, tmp_path):
     lines, evidence = prune(team)
     pd.testing.assert_frame_equal(evidence, pruned.evidence, check_exact=True)
     assert read_results(team, AUTO, ["selection.json"]) == read_results(pruned, AUTO, ["selection.json"])
-    # They only show that the model guesses, and then nobody is judged by it.
+    # With these test labels the model seems to guess, so the team gets no verdict on owners.
     assert all("no verdict on harmful owners: the model is no better than guessing" in said for said in lines)
     assert pd.read_csv(team.runs[0].worker_table_path).score.isna().all()
 
