@@ -264,8 +264,9 @@ class AuditFlags:
         "workers are left out", check=RANKED, when=AUDITED,
     )
     audit_fraction: float = flag(
-        0.05, help="with --audit or --smoothness: share of the training samples in each removed group", check=FRACTION,
-        when=MASKS,
+        0.05, help="with --audit or --smoothness: share of the training samples in each removed group. If the LDS "
+        "falls for larger groups, the scores hold only for small removals. If it falls for smaller groups, the "
+        "training is not smooth enough", check=FRACTION, when=MASKS,
     )
     audit_seed: int = flag(
         0, help="with --audit or --smoothness: random seed that draws the groups", check=NOT_NEGATIVE, when=MASKS,
