@@ -272,6 +272,9 @@ class Ridge(Protocol):
         """Return the last layer for averaged sums, and its penalty."""
         G, C = job.samples.shape[0] + 1, job.dataset.task.num_outputs
         sums = Sums.from_vector(sums_S, G, C)
+        if not sums.gram_GG[-1, -1]:  # no sample has reached this worker
+            zeros_GC = 0 * sums.products_GC
+            return {"weight": zeros_GC[:-1].T, "bias": zeros_GC[-1]}, penalty or 1.0
         solution = solve_ridge(sums, job.config.num_workers, penalty, find_penalty_rule(job))
         scale = choose_scale(solution) if job.dataset.task.one_class else 1.0
         return {"weight": scale * solution.weight_CF, "bias": scale * solution.bias_C}, solution.penalty

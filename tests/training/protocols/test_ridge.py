@@ -12,6 +12,7 @@ from torch.testing._internal.distributed.fake_pg import FakeStore
 
 import decentralized as dl
 from decentralized import main, main_pruned
+from decentralized.scoring.retrain import mask_samples, train_replicas
 from decentralized.storage.run_files import read_json, read_summary
 from decentralized.training.protocols import load_protocol
 from decentralized.training.protocols.ridge import Sums, solve_ridge
@@ -110,6 +111,15 @@ def test_values_are_predicted_as_by_scikit_learn(tmp_path):
     central = CentralRidge(alpha=1e-3).fit(inputs_nF[:200], targets_n[:200])
     error = np.abs(run.predict(inputs_nF) - targets_n).mean()
     assert error < 2 * np.abs(central.predict(inputs_nF) - targets_n).mean() + 0.1
+
+
+@pytest.mark.parametrize("max_rounds", [1, None])
+def test_a_worker_without_samples_has_an_empty_layer_until_it_hears_of_some(max_rounds):
+    job = build(dataclasses.replace(CONFIG, max_rounds=max_rounds))
+    alone = int(job.topology.mixing(0).diagonal().argmax())  # it has no partner in the first round
+    weights_1n = mask_samples(job.sample_weights_n, [job.shards[alone].tolist()])
+    rows_ND = train_replicas(job, load_protocol(job.config).rounds(job), weights_1n).rows_RD
+    assert rows_ND.isfinite().all() and bool(rows_ND[alone].any()) == (max_rounds is None)
 
 
 @pytest.mark.release
