@@ -25,7 +25,7 @@ from decentralized.training.protocols import check_algorithm, load_protocol
 from decentralized.training.setup.build import build
 from decentralized.training.setup.memory_check import check_memory
 from decentralized.training.setup.privacy import check_accountant
-from decentralized.training.storage.more_epochs import lengthen_run
+from decentralized.training.storage.more_epochs import lengthen_run, plan_longer_job
 from decentralized.training.storage.run_folder import delete_run, find_run_folder, lock_run_folder, name_run
 from decentralized.training.storage.same_run import check_comparable, check_same_run
 from decentralized.training.storage.stored_run import check_other_seeds, read_stored_run, use_stored_length
@@ -135,7 +135,12 @@ def follow_first_seed(config: C, first: RunFolder) -> C:
     if not (stored := distributed.run_on_rank_0(read_first)):
         return config
     as_first = use_stored_length(config, stored)
-    return dataclasses.replace(config, restarts=as_first.restarts, photo_augment=as_first.photo_augment)
+    restarts = as_first.restarts
+    if as_first.epochs < config.epochs:  # an experiment plans all seeds before it extends the first
+        job = build(resolve_workers(dataclasses.replace(as_first, seed=stored["seed"], quiet=True)))
+        restarts = plan_longer_job(job, config.epochs).config.restarts
+        job.engine.close()
+    return dataclasses.replace(config, restarts=restarts, photo_augment=as_first.photo_augment)
 
 
 def train_seeds(config: Config, make_notes: MakeNotes | None = None) -> tuple[dict[str, Any], list[Path]]:

@@ -54,12 +54,8 @@ def lengthen_run(job: Job, run_dir: Path, epochs: float) -> Job:
     if distributed.run_on_rank_0(lambda: read_json(RunFolder(run_dir).config_path)["config"].get("ledger")):
         raise UsageError(f"{run_dir} has a ledger, which cannot be extended: start a longer run with --run_name NAME.")
     check_same_training(run_dir, job)
-    longer = change_length(job, epochs, config.restarts)
-    before, now = ([one.learning_rate(r, protocol.rounds(one)) for r in range(rounds)] for one in (job, longer))
-    ends_short = measure_rounds(job, protocol).measure_round(rounds - 1) < 1
-    is_restarted = before != now or ends_short or config.final_average  # only a part ends short, or with an average
-    if is_restarted:
-        longer = change_length(job, epochs, (*config.restarts, float(config.epochs)))
+    longer = plan_longer_job(job, epochs)
+    is_restarted = longer.config.restarts != config.restarts
     pruned = [stage.path for stage in RunFolder(run_dir).parent.list_stages() if stage.is_stage2]
     beside = [*list_derived_files(run_dir), *pruned]
     distributed.run_on_rank_0(lambda: _lengthen(run_dir, kept, beside, job, longer))
@@ -67,6 +63,18 @@ def lengthen_run(job: Job, run_dir: Path, epochs: float) -> Job:
         is_felt = is_restarted and (config.scheduler != "constant" or config.warmup_step > 1)
         how = f"; the {config.scheduler} learning rate schedule restarts" if is_felt else ""
         say(f"continuing {run_dir} from epoch {config.epochs:g}{how}; the earlier result is kept in {kept}")
+    return longer
+
+
+def plan_longer_job(job: Job, epochs: float) -> Job:
+    """Return the job of this many epochs that begins with the rounds of ``job``."""
+    config, protocol = job.config, load_protocol(job.config)
+    rounds = protocol.rounds(job)
+    longer = change_length(job, epochs, config.restarts)
+    before, now = ([one.learning_rate(r, protocol.rounds(one)) for r in range(rounds)] for one in (job, longer))
+    ends_short = measure_rounds(job, protocol).measure_round(rounds - 1) < 1
+    if before != now or ends_short or config.final_average:  # only a part ends short, or with an average
+        return change_length(job, epochs, (*config.restarts, float(config.epochs)))
     return longer
 
 

@@ -118,13 +118,15 @@ def test_an_extended_run_keeps_its_augmentation_in_all_its_trainings(model, phot
 @pytest.mark.ci_every(2)
 @pytest.mark.filterwarnings("ignore::UserWarning")
 @pytest.mark.parametrize("command, words", [
-    (main, ""), (main_pruned, "--pruning_algorithm random --train_ratio 0.8 0.9"),
+    (main_pruned, "--pruning_algorithm random --train_ratio 0.8 0.9"), (main, ""),
 ])  # fmt: skip
 def test_a_further_seed_is_augmented_as_the_first(command, words, photos, tmp_path, capsys):
     flags = [*photos, "--model", "cnn_quick", *words.split()]
     assert command.main([*flags, "--epochs", "1", "--seeds", "2"]) == 0
     assert command.main([*flags, "--epochs", "3", "--seeds", "3", "--resume"]) == 0
     assert [read_augmentation(stage) for stage in tmp_path.glob("results/**/seed-?/stage1")] == ["flip"] * 3
+    records = tmp_path.glob("results/run/seed-?/stage1/config.json")
+    assert [load(path)["config"]["restarts"] for path in records] == [[1.0]] * 3
     assert command.main([*flags, "--seeds", "3", "--resume", "--epochs", "3", "--photo_augment", "crop_flip"]) == 0
     assert "keeps the augmentation" in capsys.readouterr().err
 
