@@ -126,11 +126,11 @@ def test_language_models_are_measured_by_perplexity(tmp_path, capsys):
         (books / f"{step}.txt").write_text(" ".join(map(str, range(0, 400 * step, step))))
     out = tmp_path / "trust.jsonl"
     words = ["--settings", "GPT, smooth", "--seeds", "1", "--out", str(out), "--dataset_path", str(books),
-             "--context", "16", "--width", "16", "--epochs", "1", "--audit_groups", "8", "--fractions", "0.05"]
+             "--context", "16", "--width", "16", "--epochs", "1", "--audit_groups", "16", "--fractions", "0.01"]
     assert trust.main(words) == 2 and "--only cascade" in capsys.readouterr().err
     assert trust.main([*words, "--only", "cascade"]) == 0
     line = json.loads(out.read_text())
-    assert line["perplexity"] < 30 and line["lds"]["0.05"]["cascade"][0] > 0.8
+    assert line["perplexity"] < 30 and line["lds"]["0.01"]["cascade"][0] > 0.8
     assert "| test perplexity |" in capsys.readouterr().out
 
 

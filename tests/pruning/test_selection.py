@@ -189,7 +189,8 @@ def test_a_cover_of_findings_beats_chance(tmp_path):
 def test_other_algorithms_and_a_network_without_a_linear_layer(tmp_path, flags):
     if "model" in flags:
         flags = {"model": nn.Sequential(nn.Conv2d(1, 10, 8), nn.Flatten())}
-    run = train("digits", tmp_path, **{"model": "mlp", "epochs": 2, "max_train": 300} | flags)
+    epochs = None if flags.get("protocol") == "ridge" else 2
+    run = train("digits", tmp_path, **{"model": "mlp", "epochs": epochs, "max_train": 300} | flags)
     pruned = run.prune("cascade", keep=0.5, control=False)
     assert load(pruned.stage / "config.json")["pruning"]["selection"] == "triage"
     assert sum(len(worker.samples) for worker in pruned.workers) == pytest.approx(150, abs=2)
