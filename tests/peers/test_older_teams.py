@@ -41,6 +41,9 @@ TEAMS = {  # the format of each team file, and what becomes of its run
     "9291de0/interrupted/team.json": (18, GOES_ON),
     "9291de0/masked/masked.json": (18, GOES_ON),
     "9291de0/masked/private.json": (18, GOES_ON),
+    "abdf58b/pruned/team.json": (19, GOES_ON),
+    "abdf58b/masked/masked.json": (19, GOES_ON),
+    "abdf58b/masked/private.json": (19, GOES_ON),
 }
 
 

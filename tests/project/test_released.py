@@ -32,6 +32,7 @@ ONE_OF_EACH_FORMAT = [
     "d28febd/digits", "4877c18/sound", "974456b/text", "23af286/series", "f8c450e/frozen", "ebb0c73/smooth",
     "5cf48c2/table", "5c3ca8e/hub", "88569aa/pictures", "b07667e/ridge", "2cb8928/digits", "aee58c9/auto",
     "28be60f/export", "c759a81/groups", "fd09e5d/continued", "a5b39e7/centred", "0bc5290/early", "9de65e4/influential",
+    "abdf58b/shared",
 ]  # fmt: skip
 
 
@@ -171,6 +172,24 @@ def test_a_run_in_mixed_precision_is_replayed(copied, tmp_path, monkeypatch, sta
     assert main.main([*words, "--results_dir", str(tmp_path), "--run_name", "again"]) == 0
     differences = rows(tmp_path / "again/stage1") - rows(run / stage)
     assert differences.abs().mean() < 2e-5  # a replay in float32 differs by 1e-4
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("stage, flags", [
+    ("stage2_if_0.6", "--pruning_algorithm if --train_ratio 0.6"), ("stage2_without_harmful", "--drop_workers harmful"),
+])  # fmt: skip
+def test_a_run_with_shared_batch_norm_gives_its_verdict_on_workers_and_its_stage_2(copied, stage, flags):
+    run, words = copied("abdf58b/shared")
+    then = pd.read_csv(run / "workers.csv")
+    for folder in (stage, "influence"):
+        shutil.rmtree(run / folder)
+    for path in run.glob("workers.*"):
+        path.unlink()
+    own = ["--model", "tests/released/network.py:build", "--no-control"]
+    assert main_pruned.main([*words[2:], *own, "--stage1_dir", str(run), *flags.split()]) == 0
+    pd.testing.assert_frame_equal(pd.read_csv(run / "workers.csv"), then, atol=1e-3)
+    assert then.worker[then.is_harmful].tolist() == load(run / "stage1/corruption.json")["bad_workers"]
+    torch.testing.assert_close(rows(run / stage), rows(STORED / "abdf58b/shared" / stage), rtol=0, atol=1e-3)
 
 
 def test_a_refitted_model_opens_and_predicts(copied):

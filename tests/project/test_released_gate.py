@@ -82,7 +82,7 @@ def read_end(stage, name):
 
 
 def test_all_archived_runs_are_listed():
-    assert len(RUNS) == 65 and len(set(RUNS) - REFUSED.keys()) == 46
+    assert len(RUNS) == 66 and len(set(RUNS) - REFUSED.keys()) == 47
 
 
 @pytest.mark.fast_cases(len(FIRST))
@@ -108,7 +108,7 @@ def test_an_archived_run_opens_and_ends_as_it_did_or_is_refused(copied, name, ca
     else:
         assert train(build_job(stage), stage)["rounds"] == then["rounds"]
         torch.testing.assert_close(read_end(stage, name), read_end(STORED / name / "stage1", name), rtol=0, atol=1e-3)
-        assert (stage / "replay.json").exists() == (name != WITHOUT_CHECKPOINT)
+        assert (stage / "replay.json").exists() == (name != WITHOUT_CHECKPOINT and run.record["format"] < FORMAT)
         assert (stage / "config.json").read_bytes() == (STORED / name / "stage1/config.json").read_bytes()
 
 

@@ -19,7 +19,7 @@ from tests.peers.private.private_teams import PrivateTeam
 from tests.peers.stored_teams import copy_team
 from tests.released.interrupted_team import OWNERS
 
-COMMITS = "88569aa", "b07667e", "aee58c9", "9291de0"
+COMMITS = "88569aa", "b07667e", "aee58c9", "9291de0", "abdf58b"
 
 
 @pytest.fixture(params=COMMITS)
@@ -39,6 +39,7 @@ def test_a_finished_run_keeps_its_budget_and_its_model_file(team):
     assert not team.sent and [path.read_bytes() for path in paths] == before
     assert "epsilon 3" in write_report(team.runs[1].path).read_text()
     assert set(dl.open(team.runs[1].path).predict(team.paths[0])) <= {"sick", "well"}
+    assert not list(team.runs[0].path.rglob("workers.csv"))  # a verdict on owners would spend budget
 
 
 @pytest.mark.slow
@@ -80,8 +81,9 @@ def test_an_interrupted_run_sends_only_its_remaining_sums_and_is_charged_once(te
 
 
 @pytest.mark.slow
-def test_a_team_with_secure_aggregation_gives_its_model_and_its_scores(tmp_path):
-    folder = copy_team("9291de0/masked", tmp_path)
+@pytest.mark.parametrize("commit", ["9291de0", "abdf58b"])
+def test_a_team_with_secure_aggregation_gives_its_model_and_its_scores(commit, tmp_path):
+    folder = copy_team(f"{commit}/masked", tmp_path)
     data = [f"{name}={folder / name}.csv" for name in OWNERS]
     assert main(["simulate", folder / "masked.json", *data, "--results_dir", folder, "--run_name", "again"]) == 0
     runs = folder / "again", folder / "simulated"

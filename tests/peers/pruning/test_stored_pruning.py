@@ -45,8 +45,9 @@ def test_the_pruned_model_and_its_verdict_open(stored, tmp_path):
 
 
 @pytest.mark.slow
-def test_the_owners_get_their_results_again_and_prune_further(tmp_path):
-    folder = copy_team("9de65e4/pruned", tmp_path)
+@pytest.mark.parametrize("commit", ["9de65e4", "abdf58b"])
+def test_the_owners_get_their_results_again_and_prune_further(commit, tmp_path):
+    folder = copy_team(f"{commit}/pruned", tmp_path)
     team = SmallTeam.open_stored(folder, "team.json", OWNERS)
     removed = folder / "bonn/pruning_if_auto/removed.csv"
     stored_rows = removed.read_text()
