@@ -22,6 +22,7 @@ from decentralized.utils.errors import UsageError
 from decentralized.utils.registry import PROTOCOLS
 from tests.command import refused
 from tests.pages import read_blocks
+from tests.peers.teams import SmallTeam, make_patients
 from tests.runs import digits_job, recorded
 
 pytestmark = pytest.mark.filterwarnings("ignore")
@@ -149,3 +150,10 @@ def test_if_reads_the_model_of_the_run_and_not_the_mean_of_all_workers(flags):
     fleet = train_replicas(job, run.rounds, job.sample_weights_n[None])
     expected = fleet.evaluate(job.samples, job.val_ids, load_protocol(job.config).model(fleet))["loss"]
     assert loss.item() == pytest.approx(expected.item())
+
+
+@pytest.mark.slow
+def test_a_team_refuses_a_nonlinear_line(tmp_path):
+    flags = "--model linear --protocol Trust"
+    errors = SmallTeam(tmp_path, [make_patients(k) for k in range(2)], flags).run("train")
+    assert all("a team cannot train with a Nonlinear line" in str(error) for error in errors) and len(errors) == 2
