@@ -23,9 +23,10 @@ from decentralized.utils.wording import spell_list
 from decentralized.visualization.drawing.captions import add_caption
 from decentralized.visualization.drawing.fonts import plain
 from decentralized.visualization.drawing.measures import Measure, number_axis
-from decentralized.visualization.drawing.style import LONGEST_LABEL, category, save, styled
+from decentralized.visualization.drawing.method_looks import style_series
+from decentralized.visualization.drawing.style import LONGEST_LABEL, save, styled
 from decentralized.visualization.experiment_results import ALL, Entry, Setting, read_settings
-from decentralized.visualization.reading.run_names import spell_flag
+from decentralized.visualization.reading.run_names import GRAPHS, spell_flag
 from decentralized.visualization.reading.run_rows import rows_of
 from decentralized.visualization.run_table import write_index
 
@@ -52,7 +53,6 @@ def publish_grid(record_path: Path, folder: Path) -> str:
 class _Series:
     """Hold the results of a combination of values, over those of another flag."""
 
-    name: str
     look: dict[str, Any]
     rows: dict[str, Entry]  # by the value of that flag
 
@@ -73,7 +73,8 @@ def draw_grid(settings: Sequence[Setting]) -> Figure:
     """
     metric = settings[0].metric
     measure = Measure.wrap(metric)
-    results = [(setting.flags, setting.entries[ALL]) for setting in settings if setting.metric.name == metric.name]
+    measured = [setting for setting in settings if setting.metric.name == metric.name]
+    results = [(_spell_graph(setting.flags), setting.entries[ALL]) for setting in measured]
     axes: dict[str, list[str]] = {}
     for flag, value in dict.fromkeys(pair for flags, _ in results for pair in flags.items()):
         axes.setdefault(flag, []).append(value)
@@ -99,7 +100,7 @@ def draw_grid(settings: Sequence[Setting]) -> Figure:
         for k, line in enumerate(lines):
             wanted = dict(zip(rest, line, strict=True)) | ({split: panel} if split else {})
             rows = {value: entry for value in values for entry in find_entries(wanted | {over: value})}
-            every.append(_Series(", ".join(line), category(k), rows))
+            every.append(_Series(style_series(k), rows))
         if number_V is None:
             _draw_names(part, every, values)
         else:
@@ -111,14 +112,15 @@ def draw_grid(settings: Sequence[Setting]) -> Figure:
         if number_V is None or part is drawn[0]:
             axis.set_label_text(measure.label("test"))
         if number_V is not None:
-            part.set_xlabel(f"{spell_flag(over)} (--{over})")
+            part.set_xlabel(spell_flag(over))
         elif part is drawn[0]:
             part.set_ylabel(spell_flag(over))
     if len(lines) > 1:
-        handles = [Line2D([], [], marker="o", linewidth=2 * (number_V is not None), **category(k), label=plain(
-            ", ".join(line), LONGEST_LABEL)) for k, line in enumerate(lines)]  # fmt: skip
+        labels = [plain(", ".join(line), LONGEST_LABEL) for line in lines]
+        width = 0 if number_V is None else 2
+        handles = [Line2D([], [], linewidth=width, label=label, **style_series(k)) for k, label in enumerate(labels)]
         title = plain(", ".join(map(spell_flag, rest)), LONGEST_LABEL)
-        is_long = max(len(handle.get_label()) for handle in handles) > 24
+        is_long = max(map(len, labels)) > 24
         where = "outside lower left" if is_long else "outside right center"
         figure.legend(handles=handles, loc=where, title=title, alignment="left")
     flags = [spell_flag(flag) for flag in (over, *rest, *([split] if split else []))]
@@ -134,7 +136,7 @@ def _draw_numbers(axes: Axes, every: list[_Series], values: list[str], number_V:
         places, mean_V, deviation_V = series.select(values)
         order = np.argsort(number_V[places], kind="stable")
         x_V, mean_V, deviation_V = number_V[places][order], mean_V[order], deviation_V[order]
-        axes.plot(x_V, mean_V, marker="o", linewidth=2, **series.look)
+        axes.plot(x_V, mean_V, linewidth=2, **series.look)
         if deviation_V.any():
             axes.errorbar(x_V, mean_V, deviation_V, linestyle="", capsize=3, color=series.look["color"])
     low, high = number_V.min(), number_V.max()
@@ -158,11 +160,16 @@ def _draw_names(axes: Axes, every: list[_Series], values: list[str]) -> None:
         row_V = np.array(places) + (0.6 * (k + 0.5) / len(every) - 0.3)
         if deviation_V.any():
             axes.errorbar(mean_V, row_V, xerr=deviation_V, linestyle="", capsize=3, color=series.look["color"])
-        axes.plot(mean_V, row_V, "o", color=series.look["color"], markersize=7)
+        axes.plot(mean_V, row_V, series.look["marker"], color=series.look["color"], markersize=7)
     axes.set(ylim=(len(values) - 0.5, -0.5))
     axes.set_yticks(range(len(values)), [plain(value, LONGEST_VALUE) for value in values])
     axes.tick_params(axis="y", left=False)
     axes.xaxis.set_major_locator(MaxNLocator(5, steps=[1, 2, 5, 10]))
+
+
+def _spell_graph(flags: Mapping[str, str]) -> dict[str, str]:
+    """Return the flags, with the graph under its usual name."""
+    return {flag: GRAPHS.get(value, value) if flag == "mode" else value for flag, value in flags.items()}
 
 
 def _read_numbers(values: Sequence[str]) -> np.ndarray | None:

@@ -43,10 +43,11 @@ def test_names_are_rows_without_lines_between_them(seeds):
     names = ["/data/a very long path to the images of someone/here", "gossip", "中文"]
     figure = draw({"dataset_path": names, "mode": ["ring", "all", "nearest"]}, seeds, failed="nearest")
     (axes,) = figure.axes
-    points = [line for line in axes.lines if line.get_marker() == "o"]
+    points = [line for line in axes.lines if line.get_marker() in ("o", "s", "D")]
     assert len(points) == 2 and all(line.get_linestyle() == "None" for line in points), "one that failed has no place"
     assert len(axes.containers) == 2 * (seeds > 1)
-    assert [text.get_text() for text in figure.legends[0].get_texts()] == ["ring", "all"]
+    assert [text.get_text() for text in figure.legends[0].get_texts()] == ["ring", "all-to-all"]
+    assert points[0].get_marker() != points[1].get_marker()
     assert ("± standard deviation" in figure.get_label()) == (seeds > 1)
     assert_legible(figure)
 

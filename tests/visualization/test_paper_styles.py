@@ -14,6 +14,12 @@ from decentralized.visualization.reading.compared_stages import choose_stages
 from decentralized.visualization.reading.run_rows import find_runs
 
 
+def test_unpruned_runs_differ_in_colour_and_mark():
+    looks = style_stages([None] * 3, range(3))
+    assert len({look["color"] for look in looks}) == len({look["marker"] for look in looks}) == 3
+    assert "marker" not in style_stages([None], [0])[0]
+
+
 def test_a_method_and_a_share_look_the_same_whatever_else_a_figure_has():
     alone = style_stages([None, "random", "if"], [0] * 3, [1, 0.2, 0.2])
     both = style_stages([None, "random", "random", "if", "if"], [0] * 5, [1, 0.95, 0.2, 0.95, 0.2])

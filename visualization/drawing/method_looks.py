@@ -71,6 +71,11 @@ def style_methods(methods: Sequence[str | None]) -> list[Look]:
     return looks
 
 
+def style_series(k: int) -> Look:
+    """Return the look of the k-th run or setting of a figure. Its mark tells it from the others in a grey print."""
+    return {**category(k), "marker": MARKS[k % len(MARKS)]}
+
+
 def style_curve(method: str | None) -> Look:
     """Return the look of a method's curve over the epochs."""
     return {"linestyle": "-"} | {name: value for name, value in style_method(method).items() if name != "marker"}
@@ -97,8 +102,10 @@ def style_stages(methods: Sequence[str | None], runs: Sequence[object], shares: 
 
     The colour names the method; dashes and marks name the run. Without any pruning the colour names the run.
     """
+    if list(methods) == [None]:
+        return [category(0)]
     if all(method is None for method in methods):
-        return [category(k) for k in range(len(methods))]
+        return [style_series(k) | space_marks(k, len(methods)) for k in range(len(methods))]
     if len(set(runs)) == 1:
         return style_stages_of_run(methods, shares or [1.0] * len(methods))
     colours = [style_method(method)["color"] for method in methods]
