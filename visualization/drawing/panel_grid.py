@@ -31,6 +31,8 @@ def choose_width(panels: int) -> float:
 
 def count_columns(panels: int, width: float) -> int:
     """Return how many panels stand side by side, so that the rows are few and about equally full."""
+    if panels == MOST_COLUMNS and 2 * NARROWEST <= width <= TEXT_WIDTH:  # in one row, their titles would break
+        return 2
     rows = math.ceil(panels / max(1, min(MOST_COLUMNS, int(width / NARROWEST))))
     return math.ceil(panels / rows)
 
