@@ -14,6 +14,7 @@ from decentralized.storage.checked_json import Count, Estimate, Key, Number, Num
 from decentralized.utils.files import PathLike
 
 SPELLED = {"rmse": "RMSE", "mae": "MAE", "auroc": "AUROC", "macro_auroc": "macro AUROC", "macro_f1": "macro F1"}
+MOST_IN_CURVE = 1000  # test samples whose loss each evaluation records
 BESIDE = ("balanced_accuracy", "macro_f1", "auroc")  # of accuracy, which says little where one class is common
 
 Interval = tuple[float, float, float]  # mean, and the ends of its 95 % interval (NaN where it is not known)

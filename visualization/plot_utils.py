@@ -26,6 +26,7 @@ from matplotlib.figure import Figure
 
 from decentralized.storage.folder_reader import RunFolder
 from decentralized.storage.pruning_sentences import is_unchanged, name_change
+from decentralized.storage.run_result import MOST_IN_CURVE
 from decentralized.storage.stage_folders import is_stage
 from decentralized.utils.errors import UsageError, unknown_name
 from decentralized.visualization.drawing import style
@@ -308,7 +309,8 @@ def _describe_curves(models: dict[str, str], panels: Sequence[Sequence[Curve]]) 
     kinds = [f"{_name_kind(kind)} of the {model.removeprefix('the ')}" for kind, model in models.items() if model]
     most_seeds = max(len(curve.seeds) for curves in panels for curve in curves)
     has_band = [is_banded for curves in panels for is_banded in _choose_bands(curves)]
-    return [", and ".join(kinds), *describe_bands(most_seeds, has_band)]
+    subset = [f"the test curves use at most {MOST_IN_CURVE:,} test samples"] if "test" in models else []
+    return [", and ".join(kinds), *describe_bands(most_seeds, has_band), *subset]
 
 
 def _find_both_stages(run: Records) -> tuple[StageGroup, list[StageGroup]]:

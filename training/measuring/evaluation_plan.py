@@ -12,6 +12,7 @@ from dataclasses import dataclass
 import torch
 from torch import Tensor
 
+from decentralized.storage.run_result import MOST_IN_CURVE
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.protocols import Protocol
 from decentralized.training.protocols.round_lengths import drop_rounding_error
@@ -20,7 +21,6 @@ from decentralized.utils.random import uniform
 LEAST_SAMPLES = 128  # of each worker, an evaluation; all, where there are fewer
 LEAST_TIMES = 10  # a run is evaluated, where that costs no more than it may
 FEWEST_TIMES = 5  # it is evaluated after its start, whatever that costs: two points are not a curve
-MOST_IN_CURVE = 1000  # test samples whose loss each evaluation records
 SHARE = 0.04  # of the training that evaluating and the test may cost together
 TEST_SHARE = 0.25  # of that, the test's; but the run's own model sees all of the test set, and each worker its least
 SHARE_OF_SHORT_RUNS = 0.5  # where the time is a few seconds points matter more
