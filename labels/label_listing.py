@@ -247,7 +247,7 @@ def describe_removal(
     if method and has_both_kinds:
         samples += f" found harmful or wrong ({count_harmful_and_wrong(record, method):,} are both)"
     else:
-        samples += " found harmful" if method else " with a wrong label"
+        samples += " found harmful" if method else " whose label seems wrong"
     if staying:
         reason = "no class or worker may be emptied" if share == AUTO else explain_staying()
         line = f"{pruning} keeps {staying:,} of the {samples}, because {reason}"

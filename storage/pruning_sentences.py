@@ -85,11 +85,11 @@ REWEIGHTED = (
 COVER, INFLUENTIAL = "cover", "influential"  # the rules of triage, as records name them
 OF_TRIAGE = {
     COVER: "a representative subset of each class, in which samples with large absolute scores count more",
-    INFLUENTIAL: "the most influential samples of each class, and skipped misclassified ones",
+    INFLUENTIAL: "the most influential samples of each class, after removing misclassified ones",
 }
 OF_TRIAGE_WITH_RANDOM_SCORES = {
     COVER: "a representative subset of each class",
-    INFLUENTIAL: "random samples of each class, and skipped misclassified ones",
+    INFLUENTIAL: "random samples of each class, after removing misclassified ones",
 }
 SMALL_SHARE = 1 / 3  # up to here, grown samples are worth their cost
 

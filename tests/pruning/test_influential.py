@@ -138,7 +138,7 @@ def test_random_scores_do_not_claim_to_keep_influential_samples():
     accuracy = Metric("accuracy")
     assert "most influential samples" in describe_verdict(record, accuracy)
     verdict = describe_verdict(record | {"algorithm": "random_scores"}, accuracy)
-    assert "influential" not in verdict and "skipped misclassified ones" in verdict
+    assert "influential" not in verdict and "after removing misclassified ones" in verdict
 
 
 @pytest.mark.slow
