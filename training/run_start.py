@@ -214,7 +214,7 @@ def list_remedies(job: Job) -> list[str]:
     """Return those remedies for skew that act on this training, each with its flag."""
     remedies = []
     if is_used(job.config, "batches") and job.batches.ragged and WITHOUT_SERVER.counts(job.config):
-        remedies.append("larger batches for larger shards, so that an epoch draws every sample (--batches proportional)")
+        remedies.append("larger batches for larger shards, so that an epoch has every sample (--batches proportional)")
     if job.engine.sharing is not None:
         remedies.append("shared BatchNorm statistics (--batch_norm shared)")
     if job.class_counts_C is not None:

@@ -40,6 +40,7 @@ def test_the_test_loss_is_fitted_to_curves_that_have_levelled_off(fall, is_cut):
     figure = draw_loss_curves(curves, Shown().loss, ["test", "training"])
     test, training = figure.axes
     assert (test.get_ylim()[1] < 0.4) == ("first epochs" in figure.get_label()) == is_cut
+    assert "at most 1,000 test samples" in figure.get_label()
     assert test.get_ylim()[0] < fall[-1] and training.get_ylabel().endswith("log scale")
 
 
