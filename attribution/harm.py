@@ -193,11 +193,10 @@ def examine_influences(
 
 def describe_no_harm(validation_samples: int, is_tested: bool = True) -> list[str]:
     """Return what a verdict says where no sample harms or helps. ``is_tested``: the test could be made."""
-    outcome = "found none" if is_tested else "could not be made"
-    lines = [
-        f"the test for harmful samples {outcome}, so no sample was removed for raising the validation loss; this does "
-        "not show that the labels are right"
-    ]
+    outcome = "no sample was found to raise the validation loss"
+    if not is_tested:
+        outcome = "the test for harmful samples could not be made"
+    lines = [f"{outcome}, so none was removed as harmful; labels may still be wrong"]
     if is_tested and validation_samples < NEARLY_ENOUGH:
         lines.append(
             f"with {count_noun(validation_samples, 'validation sample')} this test often misses wrong labels: use "

@@ -56,6 +56,7 @@ from decentralized.storage.pruning_sentences import (
 )
 from decentralized.storage.run_files import read_partition
 from decentralized.storage.run_result import Metric
+from decentralized.storage.sentences import FIRST_TRAINING
 from decentralized.training.core.data_split import load_data, resolve_workers
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.measuring.guessing import is_guessing
@@ -64,7 +65,7 @@ from decentralized.training.storage.resolve import find_pruning_folder
 from decentralized.training.storage.run_folder import lock_run_folder
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.errors import UsageError
-from decentralized.utils.process.progress import say, within
+from decentralized.utils.process.progress import say, say_once, within
 from decentralized.utils.registry import AUTO, EXACT_METHOD, RANDOM_SCORES, Share, get_selection_entry
 from decentralized.utils.user_code import allow_all, is_own
 from decentralized.visualization.experiment_results import ALL, STAGE1, name_column
@@ -135,9 +136,13 @@ class Prunings:
         return count + sum(any(is_stage_of(pruning, stage) for stage in stages) for pruning in self.configure(config))
 
     def introduce(self, job: Job) -> None:
-        """Name the selections, and warn of what the flags determine."""
+        """Name the trainings and the selections, and warn of what the flags determine."""
         assert isinstance(job.config, PruningConfig)
-        for pruning in self.configure(job.config):
+        prunings = self.configure(job.config)
+        methods = dict.fromkeys(spell_method(pruning.prunes_by) for pruning in prunings if pruning.prunes_by)
+        if methods and not job.config.quiet:
+            say_once(f"plan: {FIRST_TRAINING}; retrain (stage 2) for each of: {', '.join(methods)}")
+        for pruning in prunings:
             introduce_pruning(pruning, job)
 
     def run_cell(self, config: PruningConfig) -> list[dict[str, Any]]:

@@ -197,7 +197,7 @@ def describe_wrong_count(record: SampleRecord) -> str:
     wrong, trained = int(record.judgement.is_wrong_m.sum()), int(record.is_wrong_n.sum())
     check = "pretrained judge" if record.judge else "label check"
     if not wrong:
-        return f"the {check} finds no wrong label; it compares labels with predictions, and can miss systematic noise"
+        return f"the {check} finds no wrong label, but it can miss systematic noise, because a model learns that too"
     in_training = "" if wrong == trained else f" ({trained:,} in training)"
     return f"the {check} finds {count_noun(wrong, 'probably wrong label')}{in_training}"
 
@@ -236,7 +236,8 @@ def describe_removal(
     if method:
         lines.append(describe_harmful_count(record, method))
     if method and not finds_harm_itself(method):
-        lines.append("other methods take this number from IF, and count their own lowest-scored samples as harmful")
+        samples = count_noun(int(record.harm[method].is_harmful_m.sum()), "lowest-scored sample")
+        lines.append(f"the other methods have no test for harm, so each counts its {samples} as harmful")
 
     staying = int(np.isin(unsound_ids, kept_ids).sum())
     has_both_kinds = bool(method and record.is_wrong_n.any())

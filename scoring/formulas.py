@@ -29,10 +29,7 @@ FARTHEST_PUBLISHED = 16
 # 0.06. Beyond, neither formula was reliable, and the centred one pruned better.
 FARTHEST_WITH_ADAM = 0.1
 
-MEANING_OF_CENTRED = (
-    "centred: our variant, which uses only late checkpoints and subtracts part of the training gradient from the "
-    "validation gradient"
-)
+MEANING_OF_CENTRED = "centred: our change to the paper's formula, made to find wrong labels (docs/manual/experiment.md)"
 
 # Why scores may not predict retraining:
 LONG_TRAINING = "dice and delete suit only shorter trainings; use cascade or kfac"
@@ -99,7 +96,7 @@ def announce_formula(config: PruningConfig, method: str) -> None:
     if is_centred(config, method):
         lines = [f"{name} uses the centred formula; --score_formula published follows the paper", MEANING_OF_CENTRED]
         if not is_short(config):
-            lines[-1] += "; it ranks wrong labels well, but estimates the loss after retraining poorly"
+            lines[-1] += "; it predicts the loss after a retraining poorly"
         elif not config.audit:  # which measures it
             warnings.warn(f"{describe_doubt([name], CENTRED_AND_SHORT)} (docs/manual/influence.md)", stacklevel=3)
     for line in [] if config.quiet else lines:

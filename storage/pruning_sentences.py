@@ -79,9 +79,10 @@ WITHOUT_OWN_TESTS = (
 LOSS = Metric("loss", higher_is_better=False)
 NO_CHECK = "the samples were chosen without the label check"
 REWEIGHTED = (
-    "the retraining weights each worker by its number of samples, whereas the first training weighted all workers "
-    "equally (to weight both alike, give the first one --worker_weights samples)"
+    "the retraining weights each worker's loss by its number of samples and the first training did not, which alone "
+    "can change the result (to avoid this, give the first training --worker_weights samples)"
 )
+BY_LABEL_CHECK = "the scores removed no sample, so this result is due to the label check alone"
 COVER, INFLUENTIAL = "cover", "influential"  # the rules of triage, as records name them
 OF_TRIAGE = {
     COVER: "a representative subset of each class, in which samples with large absolute scores count more",
@@ -340,9 +341,9 @@ def _list_caveats(record: Mapping[str, Any]) -> list[str]:
     caveats += describe_triage(record.get("triage"), record["algorithm"])
     caveats += _describe_missing_evidence(record)
     if is_by_label_check(record):
-        caveats.append("the label check has chosen all removed samples, so the scores made no difference")
+        caveats.append(BY_LABEL_CHECK)
     elif has_joint_causes(record):
-        caveats.append(f"a difference may come from {name_causes(record['selection'])}, and not only from the scores")
+        caveats.append(describe_joint_causes(record["selection"]))
     if record.get("is_reweighted"):
         caveats.append(REWEIGHTED)
     if record["algorithm"] != "noprune":
@@ -398,10 +399,10 @@ def describe_missed_classes(names: Sequence[str], samples: str = "test sample") 
     return [f"the new model gets no {samples} of the {classes} right"] if names else []
 
 
-def name_causes(selection: str) -> str:
-    """Return what decides which samples a selection keeps, apart from the scores."""
-    has_check = get_selection_entry(selection).has_label_check
-    return "the selection rule or the label check" if has_check else "the selection rule"
+def describe_joint_causes(selection: str) -> str:
+    """Return that the scores alone do not decide which samples a selection keeps."""
+    example = ", such as the label check" if get_selection_entry(selection).has_label_check else ""
+    return f"{spell_selection(selection)} also has rules that ignore the scores{example}: they may explain a difference"
 
 
 def is_by_label_check(record: Mapping[str, Any]) -> bool:

@@ -131,7 +131,7 @@ def describe_table(settings: Sequence[Setting]) -> str:
     caption = "test " + " or ".join(dict.fromkeys(setting.metric.words for setting in settings))
     shares = {setting.share for setting in settings}
     if shares == {AUTO}:
-        caption += " after removing harmful samples and wrong labels"
+        caption += " with the kept share chosen automatically"
     elif len(shares) == 1 and has_prunings(settings):
         caption += f" with {pruning_sentences.format_share(settings[0].share)} of the samples kept"
     seeds = max(setting.seeds for setting in settings)
@@ -270,8 +270,9 @@ def describe_rule_gains(settings: Sequence[Setting], metric: Metric) -> str:
     for selection, values in gains.items():
         has_check = get_selection_entry(selection).has_label_check and selection not in unchecked
         rule = f"{selection} with its label check" if has_check else selection
-        parts.append(f"{rule} differs from random pruning by {format_gain(metric, float(np.mean(values)))}")
-    return f"without real scores, {'; '.join(parts)}" if parts else ""
+        parts.append(f"{format_gain(metric, float(np.mean(values)))} for {rule}")
+    meaning = "'random scores' minus 'random' is what a selection gains without real scores"
+    return f"{meaning}: {'; '.join(parts)}" if parts else ""
 
 
 def format_gain(metric: Metric, gain: float) -> str:

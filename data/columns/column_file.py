@@ -221,10 +221,16 @@ def format_rows(rows: Sequence[Sequence[str]]) -> list[str]:
         return row["kind"] in FEATURES, not (row["unit"] or row["missing"])
 
     shown_places = sorted(range(len(rows)), key=rank_row)[:MOST_SHOWN]
-    lines = _align_rows([rows[place] for place in sorted(shown_places)])
+    lines = _align_rows([_spell_notation(rows[place]) for place in sorted(shown_places)])
     if len(rows) > MOST_SHOWN:
         lines.append(f"  and {len(rows) - MOST_SHOWN:,} more columns")
     return lines
+
+
+def _spell_notation(row: Sequence[str]) -> list[str]:
+    """Return a row that says "decimal comma" where the file says "comma"."""
+    place = HEADER.index("notation")
+    return [f"decimal {cell}" if k == place and cell in MARKS else cell for k, cell in enumerate(row)]
 
 
 def _align_rows(rows: Sequence[Sequence[str]]) -> list[str]:

@@ -35,12 +35,13 @@ def write_user_files(record: SampleRecord) -> list[str]:
     rows = tabulate_sheet(data, record)
     lines = [f"cleaned data: {path}"]
     if count := sum(not row[1] and row[0] not in data.left_out for row in rows[1:]):
-        kind = "least certain training" if can_refit(job) else "random"
         path = write_sheet(RunFolder(folder).sheet_path, rows)
-        lines.append(
-            f"{count:,} {kind} samples to verify: {path} (fill in its column checked, and give it to a new run as "
-            "--checked_labels)"
-        )
+        samples = f"{count:,} random samples"
+        advice = "fill in its column checked, and give it to a new run as --checked_labels"
+        if can_refit(job):
+            samples = f"the {count:,} least certain samples"
+            advice += "; they will only train, so they need not be random"
+        lines.append(f"to verify next, {samples}: {path} ({advice})")
     return lines
 
 

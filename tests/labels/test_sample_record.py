@@ -75,6 +75,7 @@ def test_a_run_that_is_pruned_and_corrected_is_checked_once_and_has_one_count(ru
         expected += [f"IF finds {scores.is_harmful_if.sum()} harmful samples", f"({both} "]
     else:
         expected[0] += f" ({trained} in training)"
+        assert f"removes the {trained} training samples whose label seems wrong" in of_pruning
     for text in of_pruning, of_correction, report:
         assert all(words in text for words in expected)
     assert re.search(f"rule that decided: {'counted mistakes' if data == CHECKED else 'noise rates'}", report)

@@ -26,7 +26,7 @@ from tests.pruning.tables import choose_for_auto
 LEARNED = "--max_train 700 --epochs 12 --eval_every 1000".split()
 PAIRS = [*LEARNED, "--flip_labels", "0.2", "--flip_kind", "pairs"]
 AUTO = "--train_ratio auto --pruning_algorithm if".split()
-UNUSED_SIGN = "no sample was removed for raising the validation loss; this does not show that the labels are right"
+UNUSED_SIGN = "none was removed as harmful; labels may still be wrong"
 
 pytestmark = pytest.mark.filterwarnings("ignore:scores of 'if'")
 
@@ -44,10 +44,10 @@ def count_kept(stage):
 def test_auto_removes_confused_labels_and_marks_them(confused):
     record = load(confused.folder / "comparison_if_auto.json")
     assert record["over_stage1"][1] > 0.05 and record["over_random"][1] > 0.05
-    assert "give the first one --worker_weights samples" in record["verdict"]
-    assert "found none" not in record["verdict"] and "a difference may come from" in record["verdict"]
+    assert "give the first training --worker_weights samples" in record["verdict"]
+    assert UNUSED_SIGN not in record["verdict"] and "rules that ignore the scores" in record["verdict"]
     without_harm = record | {"no_harm": ["none was found"]}
-    assert "label check has chosen all removed samples" in describe_verdict(without_harm, Metric.of(record["stage1"]))
+    assert "due to the label check alone" in describe_verdict(without_harm, Metric.of(record["stage1"]))
     assert advise_score_control(record, confused.run_dir) and not advise_score_control(without_harm, confused.run_dir)
     table = pd.read_csv(confused.folder / "scores.csv")
     assert (table["kept_if_auto"] != (table["is_harmful_if"] | table["is_wrong_if"])).all()
@@ -64,20 +64,20 @@ def test_auto_removes_confused_labels_and_marks_them(confused):
 def test_the_verdict_says_what_follows_if_no_harm_is_found(tmp_path, capsys, flags, has_finding, has_advice):
     prune(tmp_path, *LEARNED, "--pruning_algorithm", "if", "--no-control", *flags.split())
     verdict = capsys.readouterr().out
-    assert (f"found none, so {UNUSED_SIGN}" in verdict) == has_finding
+    assert (f"found to raise the validation loss, so {UNUSED_SIGN}" in verdict) == has_finding
     assert ("use about 150 or more" in verdict) == has_advice
 
 
 @pytest.mark.ci_every(2)
 @pytest.mark.slow
 @pytest.mark.parametrize("flags, beginning", [
-    ("--train_ratio 0.5 --seeds 2 --plots", "in 2 of 2 seeds, the test"),
-    ("--train_ratio 0.5 auto", "in 4 prunings, the test"),
-    ("--train_ratio 0.5 --prune_steps 2", "first step, the test"),
+    ("--train_ratio 0.5 --seeds 2 --plots", "in 2 of 2 seeds"),
+    ("--train_ratio 0.5 auto", "in 4 prunings"),
+    ("--train_ratio 0.5 --prune_steps 2", "first step"),
 ])  # fmt: skip
 def test_seeds_and_experiments_say_it_too(tmp_path, capsys, flags, beginning):
     folder = prune(tmp_path, *LEARNED, "--pruning_algorithm", "if", "--val_fraction", "0.03", *flags.split())
-    finding = f"{beginning} for harmful samples found none, so {UNUSED_SIGN}"
+    finding = f"{beginning}, no sample was found to raise the validation loss, so {UNUSED_SIGN}"
     assert finding in capsys.readouterr().out
     assert "--plots" not in flags or UNUSED_SIGN in (folder / "report.html").read_text()
 
@@ -121,9 +121,10 @@ def test_a_class_without_validation_samples_does_not_harm(confused, method):
 def test_an_experiment_has_both_controls_and_a_stage_is_replayed(confused, copy_run, capsys, monkeypatch):
     monkeypatch.setattr("decentralized.utils.process.progress._SAID", set())  # other tests prune outside a command
     results = copy_run(confused.folder).parent
-    folder = prune(results, *PAIRS, *AUTO, "delete", "--train_ratio", "auto", "0.5", "--plots")
+    folder = prune(results, *PAIRS, *AUTO, "delete", "--train_ratio", "auto", "0.5", "--plots", "--no-quiet")
     table, log = capsys.readouterr()
-    assert log.count("IF finds") == log.count("take this number from IF") == 1
+    assert log.count("IF finds") == log.count("have no test for harm") == 1
+    assert log.count("retrain (stage 2) for each of: random, random scores, IF, Delete\n") == 1
     assert "share of the training samples kept" in table and "prunings, the retraining weights each worker" in table
     row = pd.read_csv(folder / "experiment/table.csv").set_index("kept").loc["auto"]
     assert row["IF (triage) mean"] > 0.05 + max(row["random mean"], row["random scores (triage) mean"])

@@ -53,7 +53,7 @@ def test_one_pass_gives_the_scores_and_the_own_test_of_harm(tmp_path, monkeypatc
 
 def test_clean_labels_raise_no_alarm(tmp_path):
     stage1 = train(tmp_path)
-    assert "found none" in stored_harm.explain_missing_harm(stage1, "kfac", "auto")["no_harm"][0]
+    assert "no sample was found" in stored_harm.explain_missing_harm(stage1, "kfac", "auto")["no_harm"][0]
 
 
 @pytest.mark.release

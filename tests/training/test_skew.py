@@ -251,6 +251,7 @@ def test_a_run_resumes_and_stores_an_ordinary_network(tmp_path, own_network, cap
     assert "Dirichlet shards (--alpha" in said and "flipped training labels" in said
     [line] = [line for line in said.splitlines() if line.startswith("non-IID")]
     assert all(flag in line for flag in ("--batches proportional", "--batch_norm shared", "--logit_adjustment 0.5"))
+    assert "larger batches for larger shards, so that an epoch has every sample" in line
     assert main.main(["--results_dir", str(tmp_path), "--run_name", "run", "--resume"]) == 0
     stage, again = tmp_path / "run/stage1", ["--results_dir", str(tmp_path), "--run_name", "again"]
     assert main.main(["--config", str(stage / "config.json"), *again]) == 0

@@ -9,6 +9,7 @@ import pytest
 from matplotlib.figure import Figure
 
 from decentralized.storage.run_result import Metric
+from decentralized.visualization.drawing.panel_grid import add_panels, choose_width
 from decentralized.visualization.experiment_results import ALL, Entry, Setting
 from decentralized.visualization.grid_summary import draw_grid
 from tests.visualization.plots.test_plots import assert_legible
@@ -57,6 +58,12 @@ def test_three_flags_have_panels_whose_titles_do_not_touch():
     figure = draw(axes)
     assert len(figure.axes) == 2
     assert_legible(figure)
+
+
+@pytest.mark.parametrize("panels, rows_and_columns", [(3, (1, 3)), (4, (2, 2)), (6, (2, 3))])
+def test_four_panels_stand_in_a_square(panels, rows_and_columns):
+    figure = add_panels(["ring, alpha 0.1"] * panels, choose_width(panels))
+    assert figure.axes[0].get_gridspec().get_geometry() == rows_and_columns
 
 
 def test_a_run_without_an_option_stands_for_all_of_its_values():

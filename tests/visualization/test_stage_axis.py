@@ -69,7 +69,7 @@ def test_each_share_has_a_row_and_the_report_leads_with_the_result(tmp_path):
     page = (run / "report.html").read_text().partition('id="data"')[0]
     places = [page.index(text) for text in ("Models after pruning", "Loss over epochs of stage 1", 'id="summary"')]
     assert places == sorted(places) and page.index("<img") < places[1] < page.index("<img", page.index("<img") + 1)
-    assert page.count('id="summary"') == page.count("harmful samples found none") == 1
+    assert page.count('id="summary"') == page.count("no sample was found to raise") == 1
 
 
 @pytest.mark.slow

@@ -75,7 +75,7 @@ class Bar(Observer):
     def begin(self, trainer: Watched) -> None:
         noun = "worker" if trainer.sees_all_workers else "owner"
         what = f"{trainer.config.protocol} {count_noun(trainer.config.num_workers, noun)}"
-        if trainer.config.num_workers == 1:
+        if trainer.config.num_workers == 1 or trainer.config.protocol == "local":
             what = "training"
         self._metric = trainer.job.dataset.task.metric.name
         self._ticks = bar(trainer.stop_after, what, "round", initial=trainer.done)

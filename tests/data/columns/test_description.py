@@ -84,15 +84,15 @@ def test_a_table_is_scaled_by_median_and_quartiles(tmp_path):
 @pytest.mark.slow
 def test_columns_are_shown_as_they_are_read(tmp_path):
     assert format_rows(read(tmp_path, make_mixed(), ";").description) == [
-        "  column   kind      notation  unit  missing  example                 remark",
-        "  age      number                             79",
-        "  outcome  classes                            ill",
-        "  country  category                  NA       DE                      2 values",
-        "  zip      number                             10115",
-        "  drug     category                  ?        -                       2 values",
-        "  id       left out                           0                       an identifier",
-        "  fee      number    comma     €              937,81 € is 937.81",
-        "  seen     date      dmy                      01/01/21 is 2021-01-01",
+        "  column   kind      notation       unit  missing  example                 remark",
+        "  age      number                                  79",
+        "  outcome  classes                                 ill",
+        "  country  category                       NA       DE                      2 values",
+        "  zip      number                                  10115",
+        "  drug     category                       ?        -                       2 values",
+        "  id       left out                                0                       an identifier",
+        "  fee      number    decimal comma  €              937,81 € is 937.81",
+        "  seen     date      dmy                           01/01/21 is 2021-01-01",
     ]
 
 

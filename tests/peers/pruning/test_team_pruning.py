@@ -207,7 +207,7 @@ def test_with_clean_labels_nothing_is_trained(tmp_path):
     team = train_team(tmp_path, [make_animals(k, is_confused=False) for k in range(3)])
     lines, _ = prune(team)
     assert all("nothing was removed" in text and text.endswith("stage1/model.safetensors") for text in lines)
-    assert all("no sample was removed for raising" in text and "with 93 validation samples" in text for text in lines)
+    assert all("none was removed as harmful" in text and "with 93 validation samples" in text for text in lines)
     assert not list(tmp_path.glob("results/*/pruning_*/pruned"))
 
 
@@ -273,7 +273,7 @@ def test_scores_and_harm_equal_a_simulations_on_the_same_shards_and_folds(pruned
 
 def test_the_verdict_names_a_change_of_the_weights(pruned, tmp_path):
     team = train_team(tmp_path, [make_animals(k) for k in range(3)], f"{FLAGS} --worker_weights equal")
-    assert all(REWEIGHTED in text and "found none" not in text for text in prune(team)[0])
+    assert all(REWEIGHTED in text and "no sample was found" not in text for text in prune(team)[0])
     assert not any(REWEIGHTED in text for text in pruned.lines)
 
 
