@@ -344,7 +344,7 @@ def describe_weakness(record: SampleRecord) -> str:
     is_weak_refit = can_refit(job) and judgement.probability_m[record.part_m == VAL].mean() < WEAK_REFIT
     if not record.has_check or not (judgement.is_unsure or is_weak_refit):
         return ""
-    line = "the model is often unsure, so the count of wrong labels may be far too low"
+    line = "the model is often unsure, so the label check may miss many wrong labels"
     is_simulated = record.run.owner is None and job.config.dp_noise is None
     if has_photographs(job) and is_simulated and record.judge is None:
         line += ": for photographs, add --check_with hf:facebook/dinov2-small"
@@ -408,8 +408,8 @@ def describe_check(check: SampleRecord) -> list[str]:
     if check.conflicts:
         lines.append(describe_conflicts(check))
     elif called:
-        first = f"the {called:,} most suspicious labels are" if called > 1 else "the most suspicious label is"
-        lines.append(f"{first} probably wrong, and another label is suggested")
+        labels = count_noun(called, "probably wrong label")
+        lines.append(f"the check can single out {labels}, and another label is suggested for each")
     if check.wrong_counts:
         lines.append(describe_wrong_counts(check.wrong_counts))
     elif job.dataset.checks is not None and not can_refit(job) and not check.are_checks_picked:

@@ -106,6 +106,7 @@ def run_owners(folder: Path, words: str, killed: str | None = None) -> None:
                 processes[folder / killed].wait()
                 print(f"\n{killed} is killed during the training, and resumes with the same command", end="")
                 processes[folder / killed], killed = start(killed), None
+                print("\nbonn's output goes on:", flush=True)
             time.sleep(0.05)
 
 

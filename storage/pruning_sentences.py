@@ -34,7 +34,10 @@ REFITS = {
     "stage1": "stage 1, refitted",
     "stage2": "stage 2, refitted",
 }
-MEANING_OF_REFIT = "refitted: the last layer was trained again on the trusted validation samples"
+MEANING_OF_REFIT = (
+    "refitted: the last layer was fine-tuned on the trusted validation samples; a new last layer starts from zero, on "
+    "the features of stage 1"
+)
 MOST_LOSERS = 2  # classes, and workers, that a verdict names
 MOST_MISSED = 5  # classes that it names as never right
 SHORT_METHODS = {
@@ -85,7 +88,7 @@ REWEIGHTED = (
 BY_LABEL_CHECK = "the scores removed no sample, so this result is due to the label check alone"
 COVER, INFLUENTIAL = "cover", "influential"  # the rules of triage, as records name them
 OF_TRIAGE = {
-    COVER: "a representative subset of each class, in which samples with large absolute scores count more",
+    COVER: "a representative subset of each class, as it does with small data, and preferred large absolute scores",
     INFLUENTIAL: "the most influential samples of each class, after removing misclassified ones",
 }
 OF_TRIAGE_WITH_RANDOM_SCORES = {
@@ -295,7 +298,8 @@ def _describe_loss(record: Mapping[str, Any]) -> list[str]:
 def _describe_refits(record: Mapping[str, Any], metric: Metric, subject: str) -> list[str]:
     """Return how the refitted stage 2 compares with what else could be made of the same checked samples."""
     seeds = record.get("seeds", 1)
-    lines = [f"{subject} and refitting; 95 % intervals over {f'{seeds} seeds' if seeds > 1 else 'the test samples'}:"]
+    scope = f"{seeds} seeds" if seeds > 1 else "the test samples"
+    lines = [f"{subject} and refitting ({REFITS['stage2']}); 95 % intervals over {scope}:"]
     stage1, equal_steps = _name_baselines(record)
     for name, other in (("stage2", stage1), ("alone", REFITS["alone"]), ("stage1", REFITS["stage1"])):
         lead = record["refits"][name]["lead"]
@@ -382,7 +386,7 @@ def _describe_shorter_stage2(record: Mapping[str, Any]) -> list[str]:
 def recommend_stage1(lead: Interval | None, metric: Metric, model: Path) -> str:
     """Return a line with stage 1's model if the new one, which has this lead over it, is significantly worse."""
     is_worse = lead is not None and describe_relation(lead, metric) == WORSE
-    return f"this model is significantly worse than stage 1: {model}" if is_worse else ""
+    return f"this model is significantly worse than stage 1, whose model is {model}" if is_worse else ""
 
 
 def describe_doubt(doubt: str) -> str:

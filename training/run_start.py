@@ -33,6 +33,7 @@ from decentralized.utils.config.augmentation import may_mirror_own_images
 from decentralized.utils.config.conditions import WITHOUT_SERVER, asks_graph
 from decentralized.utils.config.origins import find_end_of_seeds, find_origins
 from decentralized.utils.config.skew_flags import is_used
+from decentralized.utils.process.notes import NoteKind, get_kind
 from decentralized.utils.process.progress import say_changes, say_once
 from decentralized.utils.registry import NETWORKS, is_of_user, is_published_data
 from decentralized.utils.wording import count_noun, spell_list
@@ -101,8 +102,10 @@ def introduce_run(job: Job, rounds: int, run_dir: Path) -> None:
             say_once(amp_line)
     for note in job.dataset.skipped:
         say_once(f"left out: {note}")
+    is_subset = RunFolder(run_dir).is_stage2 and bool(job.config.max_train)  # whose copies stage 1 has counted
     for note in list_data_notes(job):
-        say_once(note)
+        if not (is_subset and get_kind(note) == NoteKind.SHARED_COPIES):
+            say_once(note)
     say_unused_fraction(job.config, job.dataset)
     if RunFolder(run_dir).is_stage1:
         say_copy_groups(job)

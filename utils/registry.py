@@ -269,8 +269,8 @@ class Selection(NamedTuple):
 SELECTION_RULES: dict[str, Any] = {  # a Selection, or a user's function (samples, count) -> ids
     "triage": Selection(
         "decentralized.pruning.rules.triage:keep_by_triage",
-        "removes harmful samples first, then wrong labels, then samples with scores near zero (in small data sets, "
-        "redundant samples)",
+        "removes harmful samples first, then wrong labels, then samples with scores near zero (if the data are small, "
+        "it keeps a representative subset in place of that last step)",
         needs_classes=True, has_global_scope=True, has_label_check=True, has_harm_test=True, ignores_sign=True,
     ),
     "cover": Selection(

@@ -37,10 +37,10 @@ def write_user_files(record: SampleRecord) -> list[str]:
     if count := sum(not row[1] and row[0] not in data.left_out for row in rows[1:]):
         path = write_sheet(RunFolder(folder).sheet_path, rows)
         samples = f"{count:,} random samples"
-        advice = "fill in its column checked, and give it to a new run as --checked_labels"
+        advice = "fill in its column checked, and give this file to a new run as --checked_labels"
         if can_refit(job):
             samples = f"the {count:,} least certain samples"
-            advice += "; they will only train, so they need not be random"
+            advice += "; your earlier checks stay, and the new ones are used only for training"
         lines.append(f"to verify next, {samples}: {path} ({advice})")
     return lines
 

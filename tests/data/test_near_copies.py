@@ -117,7 +117,7 @@ def test_a_run_keeps_copies_on_one_side_and_lists_them(tmp_path, capsys):
     save(photos[59], root / "=cat" / "misfiled.png")
     assert main.main(arguments(tmp_path, "--dataset_path", root, "--partition", "iid", "--plots")) == 0
     said = capsys.readouterr().err
-    assert "181 of 181 images are duplicates of each other; copies.csv lists them" in said and "too good" not in said
+    assert "181 of 181 images are duplicates of each other; none is removed for that" in said and "too good" not in said
 
     rows = read_copies(tmp_path / "run")
     assert len(rows) == 181 and len({(row["group"], row["part"]) for row in rows}) == 60

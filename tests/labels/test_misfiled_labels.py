@@ -71,7 +71,7 @@ def test_a_misfiled_batch_is_counted_and_gets_its_label(digits, true, given, cou
     save_digits(tmp_path / "images", true, range(100, 100 + count), given, "batch")
     run = fit(tmp_path, str(tmp_path / "images"))
     assert command.main([str(run.folder), "--quiet", "--no-plots"]) == 0
-    assert "and another label is suggested" in capsys.readouterr().out
+    assert "and another label is suggested for each" in capsys.readouterr().out
     called = pd.read_csv(run.folder / "label_check.csv").query("label != suggested")
     is_right = called["source"].str.contains("batch") & (called["suggested"] == f"kind{true}")
     assert is_right.sum() >= 0.75 * count and (~is_right).sum() <= 3

@@ -200,7 +200,7 @@ def test_a_pruning_says_that_an_unsure_model_counts_too_few_wrong_labels(checks,
         colour = np.asarray(Image.open(path)).mean((0, 1)) / 4 + generator.uniform(0, 100, 3)
         Image.fromarray((colour + generator.uniform(0, 30, (32, 32, 3))).astype("uint8")).save(path)
     prune(tmp_path, "--dataset_path", folder, "--pruning_algorithm", "if", "--no-control", *checks)
-    assert "may be far too low: for photographs, add --check_with" in capsys.readouterr().err
+    assert "may miss many wrong labels: for photographs, add --check_with" in capsys.readouterr().err
 
 
 @pytest.mark.parametrize("side, own, stride, chosen", [(32, 518, 14, 98), (32, 224, 32, 96), (900, 518, 14, 224)])

@@ -80,7 +80,7 @@ def say_copy_groups(job: Job) -> None:
         return
     say_once(
         f"{int((group_k >= 0).sum()):,} of {len(group_k):,} {name_samples(data)} are duplicates of each other; "
-        f"{RunFolder.copies_path} lists them by group"
+        f"none is removed for that, and the run's {RunFolder.copies_path} lists them"
     )
     val_groups = copies.group_n[job.val_ids]
     shared = int(((val_groups >= 0) & torch.isin(val_groups, copies.group_n[job.train_ids])).sum())

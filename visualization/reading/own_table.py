@@ -320,7 +320,7 @@ def describe_missing_networks(table: OwnTable) -> str:
 def describe_own_table(table: OwnTable) -> str:
     """Return the table for the terminal, and which model each owner should use."""
     noun = "owner" if table.has_named_owners else "worker"
-    cells = [[noun, "samples", *MODELS, f"loss saved over {table.baseline}", "alone: model type"]]
+    cells = [[noun, "samples", *MODELS, f"loss saved over {table.baseline}", "best model alone"]]
     for row in table.rows:
         results = [format_result(table.metric, row, model) for model in MODELS]
         gain = format_loss_gain(row.loss_gains[table.baseline])
