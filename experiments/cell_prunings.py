@@ -186,8 +186,8 @@ class Prunings:
         by_random_scores: dict[tuple[Share, str], Path] = {}
         for variant in variants:
             method, ratio = str(variant.config.prunes_by), variant.config.train_ratio
+            stage2 = select_stage2(variant, method, ratio)
             with within(name_progress(variant.config)):
-                stage2 = select_stage2(variant, method, ratio)
                 plan = resolve_plan(variant, stage2)
                 full = derive_full_control(variant, plan)
                 if full and full.run_dir not in on_all_samples:

@@ -31,8 +31,9 @@ def run_demo(results: Path) -> None:
         raise UsageError(f"{folder} exists, and is not that of a demo: choose another --results_dir.")
     shutil.rmtree(folder, ignore_errors=True)
     write_digits(folder)
-    print(f"Each of {', '.join(DIGITS)} has a folder in {folder}, with images of mostly three or four digits.")
+    print(f"Each of {', '.join(DIGITS)} has a folder in {folder}, with images mostly of three or four classes.")
     print("Each command runs in the folder before its $, and prints paths that begin there.")
+    print("Where the owners work side by side, only bonn's output is shown.")
     with socket.create_server(("127.0.0.1", 0)) as probe:
         address = f"127.0.0.1:{probe.getsockname()[1]}"
     for name in DIGITS:

@@ -32,8 +32,8 @@ from decentralized.utils.wording import format_bytes
 from decentralized.workers.engines.row_layout import constants_of
 
 NOT_PRIVATE = (
-    "privacy   this is not private: messages and their averages can reveal your samples ('peers check --offline' lists "
-    "the messages)"
+    "privacy   this is not private: even the average of all messages can reveal your samples ('peers check --offline' "
+    "lists the messages)"
 )
 OPEN_IN_PRUNING = (
     "your flags",

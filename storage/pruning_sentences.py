@@ -66,7 +66,7 @@ CONTINUED = "continued from stage 1"
 STILL_IN_WEIGHTS = (
     "removed samples still act through the weights: this neither deletes data, nor shows that the kept samples suffice"
 )
-LABELS_IN_WEIGHTS = "the uncorrected labels still act through the weights that stage 2 took from stage 1"
+LABELS_IN_WEIGHTS = "stage 2 began with the weights of stage 1, so the old labels may still affect it"
 TOO_FEW_SEEDS = "two seeds are too few to tell"
 NO_VERDICT = "no verdict, because the model of stage 1 is no better than guessing"
 PICKED = "no verdict, because the trusted samples that validate and test seem picked, not drawn at random"
@@ -82,8 +82,8 @@ WITHOUT_OWN_TESTS = (
 LOSS = Metric("loss", higher_is_better=False)
 NO_CHECK = "the samples were chosen without the label check"
 REWEIGHTED = (
-    "the retraining weights each worker's loss by its number of samples and the first training did not, which alone "
-    "can change the result (to avoid this, give the first training --worker_weights samples)"
+    "each worker's loss was weighted by its number of samples in stage 2 but not in stage 1, which alone can change "
+    "the result (to avoid this, give stage 1 --worker_weights samples)"
 )
 BY_LABEL_CHECK = "the scores removed no sample, so this result is due to the label check alone"
 COVER, INFLUENTIAL = "cover", "influential"  # the rules of triage, as records name them

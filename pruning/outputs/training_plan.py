@@ -43,6 +43,8 @@ def list_second_stages(config: PruningConfig) -> list[str]:
     trainings = []
     if config.wrong_labels == "relabel":
         trainings.append(name_stage2(config, "on the corrected labels"))
+        if config.checked_labels:
+            trainings.append("refit the last layer, if there are enough trusted samples")
     elif config.wrong_labels:
         has_control = has_random_control(config, Origin(config.wrong_labels, AUTO))
         trainings.append(add_control(name_stage2(config, "without the wrong labels"), has_control))

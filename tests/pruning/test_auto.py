@@ -125,7 +125,7 @@ def test_an_experiment_has_both_controls_and_a_stage_is_replayed(confused, copy_
     table, log = capsys.readouterr()
     assert log.count("IF finds") == log.count("have no test for harm") == 1
     assert log.count("retrain (stage 2) for each of: random, random scores, IF, Delete\n") == 1
-    assert "share of the training samples kept" in table and "prunings, the retraining weights each worker" in table
+    assert "share of the training samples kept" in table and "prunings, each worker's loss was weighted" in table
     row = pd.read_csv(folder / "experiment/table.csv").set_index("kept").loc["auto"]
     assert row["IF (triage) mean"] > 0.05 + max(row["random mean"], row["random scores (triage) mean"])
     assert row["IF (triage) kept"] == row["random kept"] < 0.9

@@ -212,7 +212,8 @@ def test_it_beats_both_controls_and_a_long_retraining_names_the_flag(tmp_path, c
 )
 def test_every_kind_of_stage_2_continues(tmp_path, capsys, flags):
     stages = list(prune(tmp_path, "--epochs", "8", "--eval_every", "24", *CONTINUE, *flags.split()).rglob("stage2_*"))
-    assert len(stages) > 1 and "still act through the weights" in capsys.readouterr().out
+    caveat = "the old labels may still affect it" if "relabel" in flags else "still act through the weights"
+    assert len(stages) > 1 and caveat in capsys.readouterr().out
     for stage in stages:
         assert stage.name.endswith("_continued") and (stage / "start_weights.safetensors").is_file()
         assert 4 * summary(stage)["rounds"] == summary(stage.parent / "stage1")["rounds"]

@@ -141,6 +141,8 @@ def test_several_seeds_are_listed_and_each_has_its_model(tmp_path, capsys):
     ("--wrong_labels drop --seeds 2", " for each of 2 seeds: retrain without the wrong labels (stage 2), and on as "
      "many random samples as a control"),
     ("--wrong_labels relabel --resume", ", skipping what is finished: retrain on the corrected labels (stage 2)"),
+    ("--wrong_labels relabel --checked_labels val", ": retrain on the corrected labels (stage 2); refit the last "
+     "layer, if there are enough trusted samples"),
     ("--train_ratio auto --no-control", ": retrain without harmful samples and wrong labels (stage 2)"),
     ("--train_ratio auto --stage2_from stage1 --stage2_epochs 2", ": continue training for 2 epochs without harmful "
      "samples and wrong labels (stage 2), and on as many random samples as a control; as a control, train on all "

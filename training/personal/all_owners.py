@@ -54,7 +54,7 @@ def make_personal_models(
             ticks.update()
     if fits and not job.config.quiet and not stage.is_stage2:
         models = count_noun(len(fits), "personal model")
-        usage = "to use one, add --owner NAME to predict or export"
+        usage = "the commands predict and export use one with --owner NAME"
         say(f"{models} in {stage.personal_path}, adapted to an owner's own samples: {usage}")
     if fits and job.config.dp_noise:
         warnings.warn("the personal models are fitted without noise, so epsilon does not cover them", stacklevel=2)

@@ -24,7 +24,7 @@ from decentralized.utils.statistics import FEWEST_TO_COMPARE, paired_interval
 BASELINES = ("alone", "together")
 MODELS = (*BASELINES, "personal")
 BASELINE_WORDS = {"alone": "training alone", "together": "the averaged model"}
-NETWORK = "network"
+NETWORK = "neural network"
 FEWEST_OF_CLASS = 5  # test samples, for a recommendation
 MAIN_CLASSES = 5  # only so many of an owner's commonest classes need them: among many classes, some are always rare
 RARE_CLASS = f"the test set is too small to tell which model is best: a class has fewer than {FEWEST_OF_CLASS} samples"
@@ -320,7 +320,7 @@ def describe_missing_networks(table: OwnTable) -> str:
 def describe_own_table(table: OwnTable) -> str:
     """Return the table for the terminal, and which model each owner should use."""
     noun = "owner" if table.has_named_owners else "worker"
-    cells = [[noun, "samples", *MODELS, f"loss saved over {table.baseline}", "best model alone"]]
+    cells = [[noun, "samples", *MODELS, f"loss saved over {table.baseline}", "trained alone"]]
     for row in table.rows:
         results = [format_result(table.metric, row, model) for model in MODELS]
         gain = format_loss_gain(row.loss_gains[table.baseline])

@@ -46,7 +46,7 @@ def tabulate_own_models(table: AloneComparison) -> list[Table | Text]:
     metric_heads = [f"{table.metric.words} {model}" for model in own_table.MODELS]
     results = Table(
         f"{title[0].upper()}{title[1:]}",
-        [noun, "test samples", *metric_heads, *(f"loss {model}" for model in own_table.MODELS), "best model alone"],
+        [noun, "test samples", *metric_heads, *(f"loss {model}" for model in own_table.MODELS), "trained alone"],
         [list_result_cells(table, row) for row in table.rows],
     )
     gain_heads = [f"loss saved over {model}" for model in own_table.BASELINES]

@@ -65,7 +65,8 @@ def test_the_advice_follows_clear_differences_only():
 def test_alone_is_chosen_by_held_out_losses():
     tests = {"simple_names": np.array(["forest", "forest", "forest", ""]), "held_out_loss": np.array([1, 1, 1, np.nan])}
     networks = {"held_out_loss": np.array([0.5, 2, np.nan, 9])}
-    assert [choose_alone_model(tests, networks, k) for k in range(4)] == ["network", "forest", "forest", "network"]
+    chosen = [choose_alone_model(tests, networks, k) for k in range(4)]
+    assert chosen == ["neural network", "forest", "forest", "neural network"]
     assert [choose_alone_model(tests, None, k) for k in (0, 3)] == ["forest", ""]
 
 
