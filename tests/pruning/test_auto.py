@@ -44,7 +44,7 @@ def count_kept(stage):
 def test_auto_removes_confused_labels_and_marks_them(confused):
     record = load(confused.folder / "comparison_if_auto.json")
     assert record["over_stage1"][1] > 0.05 and record["over_random"][1] > 0.05
-    assert "give the first training --worker_weights samples" in record["verdict"]
+    assert "give stage 1 --worker_weights samples" in record["verdict"]
     assert UNUSED_SIGN not in record["verdict"] and "rules that ignore the scores" in record["verdict"]
     without_harm = record | {"no_harm": ["none was found"]}
     assert "due to the label check alone" in describe_verdict(without_harm, Metric.of(record["stage1"]))

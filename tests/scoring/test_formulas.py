@@ -93,7 +93,7 @@ def test_centred_scores_of_a_short_training_get_a_warning(tmp_path, capsys):
 def test_centred_scores_of_a_long_training_are_doubted_too(tmp_path, capsys, flags):
     stage1 = open_run(tmp_path, *DICE, *flags, "--no-quiet")
     stage1.scores("dice")
-    assert "it ranks wrong labels well, but estimates the loss after retraining poorly" in capsys.readouterr().err
+    assert "it predicts the loss after a retraining poorly" in capsys.readouterr().err
     assert doubt_scores(stage1, "dice") == formulas.CENTRED_AND_LONG
 
 

@@ -50,7 +50,7 @@ def test_the_gain_of_the_selection_is_not_credited_to_the_scores():
     experiment = simulate(np.random.default_rng(0), 5)
     table = format_table(read_settings(Path(), experiment), experiment)
     assert "(+)" not in table and "from random scores" in table
-    assert "label check differs from random pruning by +6." in table
+    assert "gains without real scores: +6." in table and "for cover with its label check" in table
 
 
 def test_the_legend_says_when_marks_compare_with_random():

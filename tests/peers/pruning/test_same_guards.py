@@ -78,7 +78,7 @@ ANIMALS = [make_animals(k, is_confused=False) for k in range(3)]
 @pytest.mark.parametrize("tables, pruning, sentences", [
     (list(map(make_noise, range(3))), Pruning("if", "0.5"), [NO_VERDICT]),
     (ANIMALS, Pruning("if", "0.016"), ["the shards are too small for 1.6 %"]),
-    (ANIMALS, Pruning("if", "0.5", True), [STILL_IN_WEIGHTS, "after so few steps", "not only from the scores"]),
+    (ANIMALS, Pruning("if", "0.5", True), [STILL_IN_WEIGHTS, "after so few steps", "that ignore the scores"]),
     (ANIMALS, Pruning("if", "0.5", epochs=0.01), ["significantly worse than stage 1", "than with all samples: class"]),
 ], ids=["guessing", "tiny share", "continued", "worse"])  # fmt: skip
 def test_both_give_the_same_caveats(tables, pruning, sentences, tmp_path, capsys):
