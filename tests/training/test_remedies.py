@@ -85,8 +85,8 @@ def test_the_printed_command_separates_the_scores_from_the_selection(capsys, cop
     assert main_pruned.main(f"--stage1_dir {run} --pruning_algorithm if {flags} --plots") == 0
     shown = capsys.readouterr().out
     [command] = re.findall("to see what the scores add: python main_pruned.py (.*)", shown)
-    causes = "cover also has rules that ignore the scores:" if "cover" in flags else "scores, such as the label check:"
-    assert causes in shown
+    selection = "cover" if "cover" in flags else "triage"
+    assert f"{selection} also has rules that ignore the scores, such as the label check" in shown
     assert "--pruning_algorithm if random_scores" in (run / "report.html").read_text()
     before = {path.name: load(path / "summary.json") for path in run.glob("stage2*")}
     assert main_pruned.main([*shlex.split(command), "--no-plots"]) == 0
