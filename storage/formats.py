@@ -12,7 +12,7 @@ from typing import Any
 
 from decentralized.utils.errors import UsageError
 
-FORMAT = 19
+FORMAT = 20
 
 
 class NewerFormat(UsageError):
