@@ -87,9 +87,8 @@ class ProtocolFlags:
     worker_weights: str = flag(
         "equal",
         help="for algorithms without a server: how much each worker's loss counts. 'equal' gives all workers "
-        "the same weight. 'samples' weights a worker by its number of samples. It is the default with --model "
-        "mlp_table, mlp_wide, cnn_quick, resnet_quick or squeezenet_bn, for ResNets, for fine-tuning, "
-        "and if the workers are named owners (except for time series)",
+        "the same weight. 'samples' weights a worker by its number of samples. It is the default, except with "
+        "--dp_noise or a robust --aggregation",
         choices=("equal", "samples"), when=(WITHOUT_SERVER, SEVERAL),
     )
     server_momentum: float = flag(

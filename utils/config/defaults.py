@@ -299,13 +299,10 @@ def choose_gamma(s: Any) -> float | None:
 
 
 def choose_worker_weights(s: Settings) -> str:
-    """Return "samples" where that is known to help. Sites of time series gain nothing (docs/manual/algorithms.md)."""
-    is_new_resnet = s.model in RESNETS and s.trainable == "all"
-    is_tuned_for_it = s.model in (*QUICK_NETWORKS, *TABLE_NETWORKS) or network_kinds.is_fine_tuning(vars(s))
-    is_wanted = s.recipe or (s.data not in SERIES and (s.partition == "natural" or is_tuned_for_it or is_new_resnet))
+    """Return "samples" wherever that can run. A user's own optimizer or algorithm may cancel the weights."""
     needs_equal_steps = s.dp_noise is not None or s.aggregation != "mean"
     is_known = s.optimizer in (*SGD, *ADAM) and find_built_in(s.protocol) in SERVERLESS
-    return "samples" if is_wanted and is_known and not needs_equal_steps else "equal"
+    return "samples" if is_known and not needs_equal_steps else "equal"
 
 
 def suits(s: Settings, remedy: str, *protocols: str) -> bool:
