@@ -311,10 +311,8 @@ def suits(s: Settings, remedy: str, *protocols: str) -> bool:
 
 
 def choose_logit_adjustment(s: Settings) -> float:
-    """Return half an adjustment for our own quick networks. It changes the loss, so others keep the plain one.
-
-    All-to-all, shared statistics do better without it."""
-    is_wanted = s.mode != "all" and (s.recipe or (s.model in QUICK_NETWORKS and s.trainable == "all"))
+    """Return half an adjustment for our own quick networks. It changes the loss, so others keep the plain one."""
+    is_wanted = s.recipe or (s.model in QUICK_NETWORKS and s.trainable == "all")
     return 0.5 if is_wanted and suits(s, "logit_adjustment", "gossip", "qg") else 0.0
 
 
