@@ -106,10 +106,10 @@ def backpropagate_round_end(step: Step, adjoint: Adjoint, P: int, arrived: Produ
         return adjoint
 
     def unmix_rows() -> Tensor:
-        rows_ND = multiply_back(around.mixing, adjoint.rows_ND)
-        if step.own_floats and around.mixing is not None:
-            rows_ND[..., -step.own_floats :] = adjoint.rows_ND[..., -step.own_floats :]
-        return rows_ND
+        if not step.own_floats:
+            return multiply_back(around.mixing, adjoint.rows_ND)
+        sent_NX, own_NX = adjoint.rows_ND.tensor_split([-step.own_floats], -1)
+        return torch.cat([multiply_back(around.mixing, sent_NX), own_NX], -1)
 
     if around.end is None and not around.mix_momentum and arrived is None:  # parameters and statistics at once
         return Adjoint(unmix_rows(), adjoint.momentum_NS, adjoint.others)

@@ -1,8 +1,8 @@
 """Virtual time: how long a protocol would take on workers of different speed and links of finite width.
 
-A worker takes ``seconds_per_step / speed_k`` for a local step, with log-normal speeds; a row takes
-``latency + bytes / bandwidth`` over a link. All of it is seeded and independent of the machine that
-simulates, so protocols can be compared at equal time and equal traffic.
+A worker takes ``seconds_per_step * work_k / speed_k`` for a local step. Its work is the size of its batch over
+``--batch_size``, and speeds are log-normal. A row takes ``latency + bytes / bandwidth`` over a link. All of it is
+seeded and independent of the machine that simulates, so protocols can be compared at equal time and equal traffic.
 
 Legend: N workers.
 """
@@ -33,6 +33,7 @@ class VirtualTime:
         seed: int,
         *,
         row_bytes: int,
+        work_N: np.ndarray | float = 1.0,
         speed_spread: float = 0.0,
         step_ms: float = 10.0,
         latency_ms: float = 0.0,
@@ -47,7 +48,7 @@ class VirtualTime:
         speed_N = np.exp(speed_spread * numpy_rng(seed, "speed").standard_normal(num_workers))
         width = math.inf if bandwidth_mbps is None else bandwidth_mbps * 1e6 / 8
         waits = hops * (latency_ms / 1e3 + hop_bytes / width)
-        return cls(step_ms / 1e3 / speed_N / speedup + waits, row_bytes, latency_ms / 1e3, width)
+        return cls(work_N * step_ms / 1e3 / speed_N / speedup + waits, row_bytes, latency_ms / 1e3, width)
 
     def transfer(self, messages: int = 1, message_bytes: int | None = None) -> float:
         """Seconds until this number of messages (default: rows), sent one after the other over one link, have

@@ -103,7 +103,9 @@ def _parse(flags: str) -> Config:
     """Take no settings from a run that ``--resume`` continues: the nodes do not have its record."""
     given = read_flags(Config, _split(flags), "flags of a federated run")
     resume = given.pop("resume", False)
-    return dataclasses.replace(make_config(Config, given), resume=resume)
+    if given.get("batch_norm") == "shared":
+        raise UsageError("--batch_norm shared needs a run in one process (main.py): nodes keep nothing between rounds.")
+    return dataclasses.replace(make_config(Config, given), resume=resume, batch_norm="local")
 
 
 def _split(flags: str) -> list[str]:

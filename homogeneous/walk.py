@@ -22,7 +22,7 @@ from decentralized.training.setup.build import make_network
 from decentralized.utils.random import derive_seed
 from decentralized.workers.engines.engine import Engine
 from decentralized.workers.engines.row_layout import GPU_ALIGNMENT, RowLayout
-from decentralized.workers.engines.step_batch import Batch
+from decentralized.workers.engines.step_batch import Batch, Schedule
 from decentralized.workers.worker_vision import Fleet
 
 
@@ -38,9 +38,9 @@ class WalkingFleet(Fleet):
         """One width for all chunks, where a chunk is several rows."""
         return self.batches.width if self.engine.batched else super().batch_width(sizes_n)
 
-    def batch(self, rows: list[int], ids_NB: Tensor, keys_NB: Tensor | None) -> Batch:
+    def batch(self, rows: list[int], schedule: Schedule) -> Batch:
         """Of two rows at least."""
-        return super().batch(self._several(rows), ids_NB, keys_NB)
+        return super().batch(self._several(rows), schedule)
 
     def train_chunk(self, chunk: list[int], batch: Batch, lr: float | Tensor, losses_R: Tensor) -> None:
         """Two rows at least: a single one is trained twice side by side."""

@@ -4,6 +4,7 @@ A team file is never rewritten, because its digest names the run. Every team ope
 journal: the owners cannot replay it alone, so they go on only where this version makes the same exchanges.
 
     private, any format     goes on if its data and its network are the same; a new run would spend budget again
+    format 19               goes on, unless it has begun with shared statistics of BatchNorm, which it sent whole
     format 18               goes on
     format 17               goes on, unless it has --amp
     formats 8 to 16         refused
@@ -29,12 +30,14 @@ from decentralized.utils.errors import UsageError
 from decentralized.utils.process.shell_words import quote_word
 
 FIRST_CONTINUED = 17
+FIRST_WITH_REMEDIES = 19
 FIRST_ALIKE = 18  # from this format on, --amp and prunings are as in this version
+LAST_WITH_FULL_ROUNDS = 18
 LAST_WITH_RULES = 18  # up to this format, the reading of tables and texts named the format
 WARNING = "warning: "
 CHANGED_DEFAULTS = (
     "model", "trainable", "pretrained", "protocol", "qg_momentum", "mode", "optimizer", "momentum", "epochs",
-    "batch_size", "lr", "eps", "wd", "scheduler", "gamma", "warmup_step", "worker_weights",
+    "batch_size", "lr", "eps", "wd", "scheduler", "gamma", "warmup_step", "worker_weights", *REMEDIES,
 )  # fmt: skip
 
 
@@ -70,23 +73,26 @@ def check_team_goes_on(team: Team, folder: Path | None = None) -> None:
 
 
 def check_rounds_go_on(job: Job, stage: RunFolder) -> None:
-    """Raise UsageError where an older version has begun this training with rounds that go beyond its epochs."""
-    if has_whole_rounds(job) or not stage.has_run:
+    """Raise UsageError where an older version has begun this training with other rounds or other messages."""
+    if not stage.has_run or not is_older(record := read_run_config(stage.config_path)):
         return
-    record = read_run_config(stage.config_path)
-    if is_older(record):
-        raise UsageError(
-            f"the run {stage.path} is of format {record['format']}, whose last round went beyond --epochs, so it "
-            "cannot go on. Its results still open. Let all owners use the version that began it, or make a new team "
-            "file with 'next'."
-        )
+    if job.engine.sharing is not None:
+        reason = "whose messages held each owner's own statistics of BatchNorm"
+    elif record["format"] <= LAST_WITH_FULL_ROUNDS and not has_whole_rounds(job):
+        reason = "whose last round went beyond --epochs"
+    else:
+        return
+    raise UsageError(
+        f"the run {stage.path} is of format {record['format']}, {reason}, so it cannot go on. Its results still open. "
+        "Let all owners use the version that began it, or make a new team file with 'next'."
+    )
 
 
 def recall_defaults(team: Team, flags: Mapping[str, Any], folder: Path | None) -> dict[str, Any]:
     """Return the defaults with which an older version has begun an owner's run. A team file has only the flags."""
     if not is_older_team(team.terms.format):
         return {}
-    plain = {name: getattr(Config, name) for name in REMEDIES}
+    plain = {} if team.terms.format >= FIRST_WITH_REMEDIES else {name: getattr(Config, name) for name in REMEDIES}
     if team.terms.privacy is not None:  # its record is written at the end
         return {"pretrained": str(flags.get("model")).startswith("hf:")}
     if folder is None or not RunFolder(folder).stage1.has_run:

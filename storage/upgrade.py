@@ -33,6 +33,8 @@ def upgrade_record(stored: Json) -> Json:
     record = stored | {"format": run_format, "config": upgrade_settings(config, run_format)}
     if execution:
         record["execution"] = {"batch_parts": 1} | {name: one for name, one in execution.items() if name != "rules"}
+        if run_format == 19 and config.get("mode") == "all":
+            record["execution"]["backward_share"] = 0.5
     return record
 
 

@@ -10,7 +10,6 @@ from torch.func import functional_call
 from decentralized.networks.shared_norms import share_statistics
 from decentralized.scoring.recorded_run import RecordedRun
 from decentralized.scoring.retrain import retrain
-from decentralized.training.core import skew
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.protocols import load_protocol
 from decentralized.training.setup.build import build
@@ -42,7 +41,7 @@ def digits_job(network: nn.Module | None = None, **settings) -> Job:
     job = build(Config(**(defaults | settings)))
     if network is not None:
         if job.config.batch_norm == "shared":
-            share_statistics(network, skew.choose_backward_share(job.config))
+            share_statistics(network, job.execution.backward_share)
         layout = RowLayout(network)
         row_D = torch.zeros(layout.D, dtype=job.samples.dtype)
         layout.write(network, row_D)

@@ -35,6 +35,7 @@ from decentralized.networks.kernels import differentiable_kernels
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process import devices
 from decentralized.utils.process.devices import send
+from decentralized.workers.engines.batch_statistics import Call, average_calls, collect_calls
 from decentralized.workers.engines.engine import DEVICE_ERRORS, Engine
 from decentralized.workers.engines.step_batch import Batch
 from decentralized.workers.engines.step_graph import GRAPH_ERRORS, FixedBatch, compare_with_loop, record
@@ -101,14 +102,14 @@ class Derivatives:
         self.layout = self.engine.layout
         self._task = fleet.samples.task
         self._networks = {train: opened(self.engine.model, train, self.engine.batched) for train in (True, False)}
-        rates = {
+        self._rates = {
             f"{name}.{kind}": module.momentum
             for name, module in self.engine.model.named_modules()
             if isinstance(module, nn.modules.batchnorm._BatchNorm) and module.running_mean is not None
             for kind in ("running_mean", "running_var")
         }
-        self._statistics = [e for e in self.layout.buffers if e.name in rates]
-        self._rates = [rates[e.name] for e in self._statistics]
+        self._statistics = [e for e in self.layout.buffers if e.name in self._rates]
+        self._moving = self.layout.parameters + self._statistics  # what a step changes
         self._product: Callable | None = None  # chosen at the first transposed_step
         self._graph: AdjointGraph | None = None
         self._may_record = True
@@ -122,36 +123,52 @@ class Derivatives:
 
     # ---- the network as a function ----------------------------------------------------------------
 
-    def _call(self, tensors: dict[str, Tensor], inputs: Tensor, train: bool) -> tuple[Tensor, list[Tensor]]:
-        """Outputs of one worker, and the batch statistics in the order of ``self._statistics``."""
+    def _call(self, tensors: dict[str, Tensor], inputs: Tensor, train: bool) -> tuple[Tensor, dict[str, list[Call]]]:
+        """Outputs of one worker, and the calls of its layers of BatchNorm in training."""
         local = self.engine.local
         modules = getattr(local, "opened", None)
         if modules is None or modules[0] is not self._networks:
             modules = local.opened = self._networks, copy.deepcopy(self._networks)
         network = modules[1][train]
         try:
-            with self.engine.precision(inputs.device.type):
+            with self.engine.precision(inputs.device.type), collect_calls() as calls:
                 outputs = functional_call(network, self.engine.named(tensors), (inputs,), tie_weights=False)
         except RuntimeError as error:
             if "running_mean" not in str(error):
                 raise
             raise UsageError(
-                "an InstanceNorm with track_running_stats=True, or a BatchNorm that is used twice, cannot be scored: "
-                "change the layer, or use --pruning_algorithm if."
+                "an InstanceNorm with track_running_stats=True cannot be scored: change the layer, or use "
+                "--pruning_algorithm if."
             ) from error
+        return outputs, calls
+
+    def _update_statistics(self, tensors: dict[str, Tensor], calls: dict[str, list[Call]]) -> list[Tensor]:
+        """The running statistics after these calls, in the order of ``self._statistics``."""
         statistics = []
-        if train:
-            for entry in self._statistics:
-                path, _, kind = entry.name.rpartition(".")
-                of_batch = network.get_submodule(path).batch_statistics  # None in a layer that never runs
-                statistics.append(tensors[entry.name] if of_batch is None else of_batch[kind == "running_var"])
-        return outputs, statistics
+        for entry in self._statistics:
+            layer, _, kind = entry.name.rpartition(".")
+            running_K, rate = tensors[entry.name], self._rates[entry.name]
+            for call in calls.get(layer, ()):
+                running_K = (1 - rate) * running_K + rate * (call.mean_K if kind == "running_mean" else call.variance_K)
+            statistics.append(running_K)
+        return statistics
 
     def _outputs(self, leaves: list[Tensor], inputs_nB: Tensor, train: bool) -> tuple[Tensor, list[Tensor]]:
-        """Outputs [n, B, C] and batch statistics [n, ...] with every tensor of the row among the leaves."""
-        names = [e.name for e in self.layout.entries]
-        tensors = dict(zip(names, leaves, strict=True))
-        return self.engine.each_worker(lambda t, x: self._call(t, x, train), tensors, inputs_nB)
+        """Outputs [n, B, C] and, in training, the new running statistics [n, ...]. Every tensor of the row is among
+        the leaves."""
+
+        def run_worker(tensors: dict[str, Tensor], inputs: Tensor) -> tuple[Tensor, list[Tensor]]:
+            outputs, calls = self._call(tensors, inputs, train)
+            return outputs, self._update_statistics(tensors, calls) if train else []
+
+        return self.engine.each_worker(run_worker, self._name(leaves), inputs_nB)
+
+    def _name(self, leaves: list[Tensor]) -> dict[str, Tensor]:
+        return {entry.name: leaf for entry, leaf in zip(self.layout.entries, leaves, strict=True)}
+
+    def _select_moving(self, leaves: list[Tensor]) -> list[Tensor]:
+        tensors = self._name(leaves)
+        return [tensors[entry.name] for entry in self._moving]
 
     def _leaves(self, rows_nD: Tensor, gradients: bool = True) -> list[Tensor]:
         return [view.data.requires_grad_(gradients) for view in self.engine.views(self.layout.entries, rows_nD)]
@@ -359,10 +376,11 @@ class Derivatives:
         Workers that do not step pass their statistics' adjoint on.
         """
         self._check_second_derivative()
-        ids_NB, keys_NB = self.fleet.schedule(steps_N)
+        schedule = self.fleet.schedule(steps_N)
+        ids_NB = schedule.ids_NB
         P = self.layout.P
         if self.engine.recorded and self._may_record and workers is None:
-            batch = self.fleet.batch(list(range(len(rows_ND))), ids_NB, keys_NB)
+            batch = self.fleet.batch(list(range(len(rows_ND))), schedule)
             self._product = self._product or self._trusted(rows_ND[:1], batch)
             try:
                 self._graph = self._graph or AdjointGraph(self, rows_ND, batch)
@@ -380,12 +398,12 @@ class Derivatives:
         stepped_N = torch.zeros(len(rows_ND), dtype=torch.bool)
         chunks = self._divide(len(rows_ND), workers)
         if self._product is None and chunks:
-            self._product = self._trusted(rows_ND[chunks[0]], self.fleet.batch(chunks[0], ids_NB, keys_NB))
+            self._product = self._trusted(rows_ND[chunks[0]], self.fleet.batch(chunks[0], schedule))
 
         def run(chunk: list[int]) -> None:
             contiguous = chunk[-1] - chunk[0] + 1 == len(chunk)
             part = slice(chunk[0], chunk[-1] + 1) if contiguous else chunk
-            batch, back_nD = self.fleet.batch(chunk, ids_NB, keys_NB), result_ND[part]
+            batch, back_nD = self.fleet.batch(chunk, schedule), result_ND[part]
             products_nB = self._adjoint(rows_ND[part], rho_NP[part], statistics_NS[part], batch, back_nD)
             if not contiguous:
                 result_ND[chunk] = back_nD
@@ -407,23 +425,21 @@ class Derivatives:
     ) -> Tensor:
         """A chunk's transposed derivative into ``back_nD``; returns its products [n, B]. A dual level has to be
         entered."""
-        if self.engine.sharing is not None:
-            back_1nD, products_1nB = self._through_sharing(rows_nD, rho_nP[None], statistics_nS[None], batch)
+        if self.engine.sharing is not None or len(batch.list_passes(self.engine.largest_pass)) > 1:
+            back_1nD, products_1nB = self._together(rows_nD, rho_nP[None], statistics_nS[None], batch)
             back_nD.copy_(back_1nD[0])
             return products_1nB[0]
         down, products_nB = self._product(rows_nD, rho_nP, statistics_nS, batch)
-        for view, gradient in zip(self.engine.views(self.layout.parameters, back_nD), down, strict=True):
-            view.copy_(gradient)
         back_nD[:, self.layout.P :] = statistics_nS
-        for entry, rate in zip(self._statistics, self._rates, strict=True):
-            back_nD.narrow(1, entry.offset, entry.numel).mul_(1 - rate)
+        for view, gradient in zip(self.engine.views(self._moving, back_nD), down, strict=True):
+            view.copy_(gradient)
         return products_nB
 
     def _by_forward_mode(
         self, rows_nD: Tensor, rho_nP: Tensor, statistics_nS: Tensor, batch: Batch
     ) -> tuple[tuple[Tensor, ...], Tensor]:
-        """The gradient of <g, rho> + <s, statistics> with respect to a chunk's parameters, in the shape of its
-        leaves, and with respect to its weights [n, B]. A dual level has to be entered."""
+        """The gradient of <g, rho> + <s, statistics> with respect to a chunk's parameters and statistics, in the
+        shape of its leaves, and with respect to its weights [n, B]. A dual level has to be entered."""
         leaves, duals = self._duals(rows_nD, rho_nP, gradients=True)
         with self.engine.drawing(batch):
             dual_nBC, statistics = self._outputs(duals, batch.inputs, train=True)
@@ -433,7 +449,7 @@ class Derivatives:
             slope_nBC = torch.autograd.grad(losses_nB.sum(), outputs_nBC, create_graph=True)[0]
             products_nB = (slope_nBC * tangent_nBC).flatten(2).sum(2) / batch.sizes[:, None]
             flow = (products_nB * batch.weights).sum() + self._statistics_flow(statistics, statistics_nS)
-            down = torch.autograd.grad(flow, leaves[: len(self.layout.parameters)], materialize_grads=True)
+            down = torch.autograd.grad(flow, self._select_moving(leaves), materialize_grads=True)
         return down, products_nB.detach()
 
     def _by_double_backward(
@@ -450,7 +466,8 @@ class Derivatives:
         directions = self.engine.views(self.layout.parameters, rho_nP)
         flow = sum((g * direction).sum() for g, direction in zip(gradients, directions, strict=True))
         flow = flow + self._statistics_flow(statistics, statistics_nS)
-        *down, products_nB = torch.autograd.grad(flow, [*parameters, weights_nB], materialize_grads=True)
+        moving = self._select_moving(leaves)
+        *down, products_nB = torch.autograd.grad(flow, [*moving, weights_nB], materialize_grads=True)
         return tuple(down), products_nB
 
     # ---- several objectives at once -------------------------------------------------------------------
@@ -513,7 +530,8 @@ class Derivatives:
         """:meth:`transposed_step` for Q pairs of adjoints: ([Q, N, D], [Q, N, B], ids [N, B]). The batch, its forward
         pass and its gradient are shared; what differs is one backward pass, which runs for all of them together."""
         self._check_second_derivative()
-        ids_NB, keys_NB = self.fleet.schedule(steps_N)
+        schedule = self.fleet.schedule(steps_N)
+        ids_NB = schedule.ids_NB
         P, Q = self.layout.P, len(rho_QNP)
         result_QND = torch.zeros(Q, *rows_ND.shape, dtype=rows_ND.dtype, device=rows_ND.device)
         result_QND[..., P:] = statistics_QNS
@@ -521,7 +539,7 @@ class Derivatives:
         stepped_N = torch.zeros(len(rows_ND), dtype=torch.bool)
 
         def run(chunk: list[int]) -> None:
-            batch = self.fleet.batch(chunk, ids_NB, keys_NB)
+            batch = self.fleet.batch(chunk, schedule)
             down_QnD, products_QnB = self._together(rows_ND[chunk], rho_QNP[:, chunk], statistics_QNS[:, chunk], batch)
             result_QND[:, chunk] = down_QnD
             products_QNB[:, chunk, : products_QnB.shape[2]] = products_QnB
@@ -535,8 +553,19 @@ class Derivatives:
         self, rows_nD: Tensor, rho_QnP: Tensor, statistics_QnS: Tensor, batch: Batch
     ) -> tuple[Tensor, Tensor]:
         """What :meth:`_by_double_backward` gives, for each of Q pairs of adjoints [Q, n, D], [Q, n, B]."""
-        if self.engine.sharing is not None:
-            return self._through_sharing(rows_nD, rho_QnP, statistics_QnS, batch)
+        through_pass = self._through_local if self.engine.sharing is None else self._through_sharing
+        down_QnD = rows_nD.new_zeros(len(rho_QnP), *rows_nD.shape)
+        products = []
+        for share, part in batch.list_passes(self.engine.largest_pass):
+            of_pass_QnD, products_QnB = through_pass(rows_nD, rho_QnP, statistics_QnS, part)
+            down_QnD.add_(of_pass_QnD, alpha=share)
+            products.append(share * products_QnB)
+        return down_QnD, torch.cat(products, 2)
+
+    def _through_local(
+        self, rows_nD: Tensor, rho_QnP: Tensor, statistics_QnS: Tensor, batch: Batch
+    ) -> tuple[Tensor, Tensor]:
+        """The same for one pass without shared statistics."""
         leaves, P = self._leaves(rows_nD), self.layout.P
         parameters = leaves[: len(self.layout.parameters)]
         weights_nB = batch.weights.detach().requires_grad_()
@@ -547,17 +576,16 @@ class Derivatives:
         each = (lambda rows_Qn: rows_Qn) if self.engine.batched else (lambda rows_Qn: rows_Qn[:, 0])
         directions = [entry.view(each(rho_QnP)) for entry in self.layout.parameters]
         flowing = [
-            rate * statistics_QnS.narrow(2, entry.offset - P, entry.numel).unflatten(2, entry.shape)
-            for entry, rate in zip(self._statistics, self._rates, strict=True)
+            statistics_QnS.narrow(2, entry.offset - P, entry.numel).unflatten(2, entry.shape)
+            for entry in self._statistics
         ]
-        found = self._products([*gradients, *statistics], [*parameters, weights_nB], [*directions, *flowing])
+        inputs = [*self._select_moving(leaves), weights_nB]
+        found = self._products([*gradients, *statistics], inputs, [*directions, *flowing])
         down_QnD = torch.zeros(len(rho_QnP), *rows_nD.shape, dtype=rows_nD.dtype, device=rows_nD.device)
-        for entry, gradient in zip(self.layout.parameters, found, strict=False):
+        down_QnD[..., P:] = statistics_QnS
+        for entry, gradient in zip(self._moving, found, strict=False):
             if gradient is not None:
                 entry.view(each(down_QnD)).copy_(gradient)
-        down_QnD[..., P:] = statistics_QnS
-        for entry, rate in zip(self._statistics, self._rates, strict=True):
-            down_QnD.narrow(2, entry.offset, entry.numel).mul_(1 - rate)
         return down_QnD, found[-1]
 
     def _through_sharing(
@@ -567,19 +595,21 @@ class Derivatives:
         sharing, P = self.engine.sharing, self.layout.P
         leaves = self._leaves(rows_nD)
         parameters = leaves[: len(self.layout.parameters)]
-        tensors = {entry.name: leaf for entry, leaf in zip(self.layout.entries, leaves, strict=True)}
         statistics_nS = rows_nD[:, P:].clone().requires_grad_()
+        tensors = self._name(leaves)
+        for entry in self._statistics:  # a layer that the step skips has these as those of its batch
+            running_nK = statistics_nS.narrow(1, entry.offset - P, entry.numel)
+            tensors[entry.name] = running_nK if self.engine.batched else running_nK[0]
         batch = replace(batch, weights=batch.weights.detach().requires_grad_())
 
         def measure(tensors: dict[str, Tensor], inputs: Tensor) -> tuple[Tensor, dict[str, Tensor]]:
-            outputs, statistics = self._call(tensors, inputs, train=True)
-            return outputs, {entry.name: found for entry, found in zip(self._statistics, statistics, strict=True)}
+            outputs, calls = self._call(tensors, inputs, train=True)
+            return outputs, {**tensors, **average_calls(calls)}
 
         with self.engine.drawing(batch):
             step = sharing.differentiate(
                 lambda one, further: self.engine.each_worker(one, tensors, batch.inputs, further), measure,
-                functools.partial(self.fleet.compute_loss, batch), parameters, statistics_nS, batch.worker_weights,
-                create_graph=True,
+                functools.partial(self.fleet.compute_loss, batch), parameters, statistics_nS, batch, create_graph=True,
             )  # fmt: skip
         updated_nS = statistics_nS.index_copy(1, sharing.locate(rows_nD.device)[0], step.updated_nU)
         each = (lambda rows_Qn: rows_Qn) if self.engine.batched else (lambda rows_Qn: rows_Qn[:, 0])
@@ -619,11 +649,11 @@ class Derivatives:
             )
 
     def _statistics_flow(self, statistics: list[Tensor], adjoint_nS: Tensor) -> Tensor | float:
-        """<updated running statistics, their adjoint>, as a function of the batch statistics."""
+        """<updated running statistics, their adjoint>, for these updated statistics."""
         P = self.layout.P
         return sum(
-            rate * (statistic * adjoint_nS.narrow(1, entry.offset - P, entry.numel).unflatten(1, entry.shape)).sum()
-            for entry, rate, statistic in zip(self._statistics, self._rates, statistics, strict=True)
+            (statistic * adjoint_nS.narrow(1, entry.offset - P, entry.numel).unflatten(1, entry.shape)).sum()
+            for entry, statistic in zip(self._statistics, statistics, strict=True)
         )
 
     def _trusted(self, rows_nD: Tensor, batch: Batch) -> Callable:
@@ -675,6 +705,7 @@ class Derivatives:
 
         near, far = ((gradient(step) - gradient(-step)) / (2 * step) for step in (1e-6, 2e-6))
         down, _ = self._by_double_backward(row_1D, direction_1P, torch.zeros_like(row_1D[:, self.layout.P :]), few)
+        down = down[: len(self.layout.parameters)]
         error = ((torch.cat([one.flatten() for one in down]) - near).norm() / near.norm()).item()
         if error > WRONG and (near - far).norm() < WRONG / 10 * near.norm():
             warnings.warn(

@@ -45,8 +45,7 @@ def end_round(fleet: Fleet, around: LinearRound) -> None:
     spare_RD = fleet.spare()
     at = _computed(fleet, around.end, dict(start), spare_RD[:, :P])
     if around.mixing is not None and P < fleet.layout.D:
-        fleet.mix_into(around.mixing, fleet.rows_RD[:, P:], spare_RD[:, P:])
-        fleet.layout.keep_own(fleet.rows_RD, spare_RD)
+        fleet.mix_sent(around.mixing, fleet.rows_RD[:, P:], spare_RD[:, P:], fleet.layout.own_floats)
     elif P < fleet.layout.D:
         spare_RD[:, P:] = fleet.rows_RD[:, P:]
     names, given = {line.target for line in around.end}, {id(value) for value in (*start.values(), at["rows"])}

@@ -3,35 +3,22 @@ operators, convolutions that know what has tangents."""
 
 from __future__ import annotations
 
-import copy
-from collections.abc import Callable
-from typing import Any
-
 import torch
 from torch import Tensor, nn
 from torch.autograd import forward_ad
 from torch.nn.utils import parametrizations
-from torch.overrides import TorchFunctionMode
 
 from decentralized.networks.frozen_parts import is_fixed
+from decentralized.workers.engines.batch_statistics import Call, MeasuringNorm, mix_in
 from decentralized.workers.engines.row_layout import shell
 
 
-class OpenBatchNorm(nn.Module):
+class OpenBatchNorm(MeasuringNorm):
     """BatchNorm whose running statistics are inputs and outputs instead of hidden state.
 
-    Training: normalizes as usual, updates nothing, and leaves the batch's (mean, unbiased variance) in
-    ``batch_statistics``. Evaluation: normalizes by the running statistics, differentiably (PyTorch's own
-    kernel treats them as constants).
-
-    It is mixed into the layer's own class, which may do more than normalize: that of timm also activates.
+    Training: normalizes as usual, updates nothing, and reports the batch's statistics. Evaluation: normalizes by the
+    running statistics, differentiably (PyTorch's own kernel treats them as constants).
     """
-
-    batch_statistics: tuple[Tensor, Tensor] | None = None
-
-    def forward(self, *inputs: Any, **keywords: Any) -> Any:
-        with _Replacing(nn.functional.batch_norm, self.normalize):
-            return super().forward(*inputs, **keywords)
 
     def normalize(
         self, x: Tensor, mean: Tensor, variance: Tensor, weight: Tensor | None, bias: Tensor | None, training: bool,
@@ -44,23 +31,12 @@ class OpenBatchNorm(nn.Module):
             wide = x if x.dtype == torch.float64 else x.float()
             variance, mean = torch.var_mean(wide, dims, correction=0)
             count = x.numel() // x.shape[1]
-            self.batch_statistics = (mean, variance * (count / (count - 1)))
+            self.report(Call(mean, variance * (count / (count - 1))))
         scale = (variance + eps).rsqrt()
         if weight is not None:
             scale = scale * weight
         shift = -mean * scale if bias is None else bias - mean * scale
         return (x * scale.view(shape) + shift.view(shape)).to(x.dtype)
-
-
-class _Replacing(TorchFunctionMode):
-    """Call another function in the place of one of PyTorch."""
-
-    def __init__(self, replaced: Callable[..., Tensor], replacement: Callable[..., Tensor]):
-        super().__init__()
-        self.replaced, self.replacement = replaced, replacement
-
-    def __torch_function__(self, func: Callable[..., Any], types: Any, args: Any = (), kwargs: Any = None) -> Any:
-        return (self.replacement if func is self.replaced else func)(*args, **(kwargs or {}))
 
 
 class OpenConv2d(nn.Conv2d):
@@ -151,8 +127,5 @@ def opened(model: nn.Module, train: bool, vmapped: bool = False) -> nn.Module:
         if is_fixed(module):  # its statistics are constants, as PyTorch's kernel assumes
             continue
         if isinstance(module, nn.modules.batchnorm._BatchNorm) and module.running_mean is not None:
-            path, _, leaf = name.rpartition(".")
-            layer = copy.deepcopy(module)
-            layer.__class__ = type(type(module).__name__, (OpenBatchNorm, type(module)), {})
-            setattr(model.get_submodule(path), leaf, layer)
+            mix_in(module, OpenBatchNorm, name)
     return model

@@ -38,7 +38,7 @@ from decentralized.utils.process.devices import send
 from decentralized.utils.process.progress import Progress, ignored
 from decentralized.workers.engines.batch_widths import choose_widths
 from decentralized.workers.engines.engine import Engine
-from decentralized.workers.engines.step_batch import Batch, Gradients, added
+from decentralized.workers.engines.step_batch import Batch, Gradients, Schedule, added
 from decentralized.workers.engines.step_graph import GRAPH_ERRORS, StepGraph
 from decentralized.workers.evaluation import evaluate_rows
 from decentralized.workers.mixing import mix_replicas, mix_rows, without_workers
@@ -59,6 +59,7 @@ class Fleet:
     much of a sample local steps may show (default: all of it; :mod:`workers.private_step`). ``step_weights_N``: the
     weight of each worker's loss, where Adam must not cancel it (:func:`workers.optimizers.weigh_step`).
     ``worker_weights_N``: the same for any optimizer, by which workers count in shared statistics (default: 1).
+    ``round_steps_N``: each worker's local steps in a round, if a server averages these statistics.
     """
 
     def __init__(
@@ -75,9 +76,11 @@ class Fleet:
         privacy: Privacy | None = None,
         step_weights_N: Sequence[float] = (),
         worker_weights_N: Sequence[float] = (),
+        round_steps_N: Tensor | None = None,
     ):
         self.engine, self.layout = engine, engine.layout
         self.privacy, self.step_weights_N = privacy, step_weights_N
+        self.round_steps_N = round_steps_N
         self.samples, self.batches = samples, batches
         self.optimizer, self.seed = optimizer, seed
         self.device, self.dtype = initial_ND.device, initial_ND.dtype
@@ -127,7 +130,7 @@ class Fleet:
         if self.engine.recorded and workers is None:  # a GPU replays a recording of train_chunk
             try:
                 self._step_graph = self._step_graph or StepGraph(self)
-                return self._step_graph(self, self.batch(rows, *schedule), lr)
+                return self._step_graph(self, self.batch(rows, schedule), lr)
             except GRAPH_ERRORS as error:
                 self._step_graph = None
                 self.engine.give_up_graph(error)
@@ -137,7 +140,7 @@ class Fleet:
             return losses_R
 
         def run(chunk: list[int]) -> None:
-            self.train_chunk(chunk, self.batch(chunk, *schedule), lr, losses_R)
+            self.train_chunk(chunk, self.batch(chunk, schedule), lr, losses_R)
 
         self.engine.map(run, self.divide_rows(rows))  # a chunk is one worker, or several that are batched
         return losses_R
@@ -159,6 +162,23 @@ class Fleet:
 
     def _gradients(self, rows_nD: Tensor, batch: Batch) -> Gradients:
         """Return the parameters of a chunk (the leaves of autograd), their gradients on a batch, and the losses."""
+        passes = batch.list_passes(self.engine.largest_pass)
+        if len(passes) == 1:
+            return self._make_pass(rows_nD, batch)
+        statistics_nS = rows_nD.data[:, self.layout.P :]
+        before_nS = statistics_nS.clone()
+        change_nS = torch.zeros_like(before_nS)
+        total: list[Gradients] = []
+        for share, part in passes:
+            leaves, gradients, loss_n = self._make_pass(rows_nD, part)
+            total = [added([*total, Gradients(leaves, [share * gradient for gradient in gradients], share * loss_n)])]
+            change_nS += share * (statistics_nS - before_nS)
+            statistics_nS.copy_(before_nS)  # all passes begin with the same running statistics
+        statistics_nS += change_nS
+        return total[0]
+
+    def _make_pass(self, rows_nD: Tensor, batch: Batch) -> Gradients:
+        """Return :meth:`_gradients` from one forward and one backward pass."""
         if self.privacy is not None:
             return self.privacy.gradients(self.engine, self.samples.task, rows_nD, batch)
         leaves = self.engine.leaves(rows_nD)
@@ -179,24 +199,29 @@ class Fleet:
         each_worker = partial(engine.apply, parameters=leaves, rows_nD=rows_nD, inputs_nB=batch.inputs, train=True)
         with engine.drawing(batch):
             step = engine.sharing.differentiate(
-                each_worker, engine.measure, partial(self.compute_loss, batch), leaves, statistics_nS,
-                batch.worker_weights,
-            )  # fmt: skip
+                each_worker, engine.measure, partial(self.compute_loss, batch), leaves, statistics_nS, batch
+            )
         statistics_nS.index_copy_(1, engine.sharing.locate(self.device)[0], step.updated_nU)
         return Gradients(leaves, step.gradients, step.loss_n)
 
     def mix(self, matrix: sparse.csr_array, state: bool = False) -> None:
         """X <- W X in every replica (row = receiver); ``state``: that of the optimizers too."""
-        self.rows_RD = self._mixed(matrix, self.rows_RD)
-        self.layout.keep_own(self._spare_RD, self.rows_RD)
+        self.rows_RD = self._mixed(matrix, self.rows_RD, self.layout.own_floats)
         if state:
             self.state_RS = self._mixed(matrix, self.state_RS)
 
-    def _mixed(self, matrix: sparse.csr_array, source: Tensor) -> Tensor:
+    def _mixed(self, matrix: sparse.csr_array, source: Tensor, own_floats: int = 0) -> Tensor:
         target = self._spare(source)
-        self.mix_into(matrix, source, target)
+        self.mix_sent(matrix, source, target, own_floats)
         self._spare_RD = source  # the two matrices take turns: no copy back
         return target
+
+    def mix_sent(self, matrix: sparse.csr_array, source: Tensor, target: Tensor, own_floats: int) -> None:
+        """Mix as :meth:`mix_into` does, but copy the last ``own_floats`` columns, which no worker sends."""
+        if own_floats:
+            target[:, -own_floats:] = source[:, -own_floats:]
+            source, target = source[:, :-own_floats], target[:, :-own_floats]
+        self.mix_into(matrix, source, target)
 
     def mix_into(self, matrix: sparse.csr_array, source: Tensor, target: Tensor) -> None:
         """``target`` [A, X] = W ``source`` [B, X] in every replica, for a matrix [A, B]; of several processes, the
@@ -254,16 +279,16 @@ class Fleet:
 
     # ---- batches --------------------------------------------------------------------------------
 
-    def schedule(self, steps_N: Tensor) -> tuple[Tensor, Tensor | None]:
-        """What worker k trains on at its step ``steps_N[k]``: sample ids [N, B], and the hashes [N, B] that determine
-        how each is augmented, and what the network and private steps draw (None: nothing is random)."""
+    def schedule(self, steps_N: Tensor) -> Schedule:
+        """What worker k trains on at its step ``steps_N[k]``."""
         ids_NB = self.batches.ids(steps_N)
         if self.samples.augmentation == "none" and self.privacy is None and not self.engine.draws:
-            return ids_NB, None
-        return ids_NB, augmentation_keys(self.seed, self.batches.workers_N, steps_N, ids_NB.shape[1])
+            return Schedule(steps_N, ids_NB, None)
+        return Schedule(steps_N, ids_NB, augmentation_keys(self.seed, self.batches.workers_N, steps_N, ids_NB.shape[1]))
 
-    def batch(self, rows: list[int], ids_NB: Tensor, keys_NB: Tensor | None) -> Batch:
+    def batch(self, rows: list[int], schedule: Schedule) -> Batch:
         """The batch of a chunk, as the schedule says."""
+        steps_N, ids_NB, keys_NB = schedule
         workers = [self.owned[row % len(self.owned)] for row in rows]
         workers_n = slice(workers[0], workers[0] + 1) if len(rows) == 1 else torch.tensor(workers)  # a slice is quicker
         sizes_n = self.batches.sizes_N[workers_n]
@@ -289,6 +314,8 @@ class Fleet:
         batch = Batch(inputs, targets_nB, weights_nB, send(sizes_n.to(self.dtype), self.device), ids_nB, keys_n)
         if self.engine.sharing is not None:
             batch.worker_weights = send(self._worker_weights_N[workers_n], self.device)
+            if self.round_steps_N is not None:
+                batch.ends_round = send(((steps_N + 1) % self.round_steps_N == 0)[workers_n], self.device)
         return batch
 
     def batch_width(self, sizes_n: Tensor) -> int:
@@ -306,12 +333,10 @@ class Fleet:
             groups[bisect_left(self._widths, sizes[row])].append(row)
         return [chunk for group in groups for chunk in self.engine.chunks(group)]
 
-    def _train_in_parts(
-        self, rows: list[int], schedule: tuple[Tensor, Tensor | None], lr: float, losses_R: Tensor
-    ) -> None:
+    def _train_in_parts(self, rows: list[int], schedule: Schedule, lr: float, losses_R: Tensor) -> None:
         """:meth:`train_chunk` of fewer rows than threads, with the parts of their batches side by side: the same
         parts, added in the same order, so the same bits."""
-        batches = self.engine.map(lambda row: self.batch([row], *schedule), rows)
+        batches = self.engine.map(lambda row: self.batch([row], schedule), rows)
         parts = [b.cut(self.engine.parts) for b in batches]
         rows_1D = [self.rows_RD[row : row + 1] for row in rows]
         tasks = [(row_1D, b) for row_1D, cut in zip(rows_1D, parts, strict=True) for b in cut]

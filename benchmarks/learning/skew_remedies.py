@@ -2,7 +2,7 @@
 
     python -m benchmarks.learning.skew_remedies --cifar FOLDER                    cnn_quick on 25,000 images
     python -m benchmarks.learning.skew_remedies --cifar FOLDER --studies resnet   resnet_quick on all of CIFAR-10
-    python -m benchmarks.learning.skew_remedies --studies algorithms recipe time  on the digits
+    python -m benchmarks.learning.skew_remedies --studies algorithms weights time on the digits
 
 Accuracies are those of the averaged model.
 """
@@ -24,11 +24,12 @@ from decentralized.benchmarks.cifar_arrays import register_images
 from decentralized.benchmarks.harness import OwnOptions, Report, benchmark, option
 from decentralized.benchmarks.stored_results import load_result
 from decentralized.benchmarks.tables import Table
-from decentralized.training.core import skew
+from decentralized.training.core.prepared_job import Execution
 from decentralized.training.protocols import load_protocol
 from decentralized.training.setup.build import build
 from decentralized.utils.args import Config
 from decentralized.utils.config.parser import parse
+from decentralized.workers.engines.shared_statistics import BACKWARD_SHARE
 
 PLAIN = "--batches equal --batch_norm local --logit_adjustment 0"
 PHOTOS = "--dataset_name cifar10_clean --model cnn_quick --augment flip --epochs 5 --amp"
@@ -43,14 +44,14 @@ REMEDIES = {
     "all three, --recipe skewed": "--alpha 0.1 --recipe skewed",
     "all-to-all, IID, none": f"--mode all --partition iid {PLAIN}",
     "all-to-all, none": f"--mode all --alpha 0.1 {PLAIN}",
-    "all-to-all, batches, statistics": "--mode all --alpha 0.1",
-    "all-to-all, all three": "--mode all --alpha 0.1 --logit_adjustment 0.5",
+    "all-to-all, batches, statistics": "--mode all --alpha 0.1 --logit_adjustment 0",
+    "all-to-all, all three": "--mode all --alpha 0.1",
     "alpha 0.8, none": PLAIN,
     "alpha 0.8, all three": "",
 }
 NORMALIZED = "--model benchmarks/learning/skew_remedies.py:make_mlp"
 ALGORITHMS = ("gossip", "qg", "d2", "tracking", "choco", "relay --mode tree", "pushsum", "diloco --local_steps 3")
-STUDIES = ("remedies", "backward", "resnet", "algorithms", "recipe", "time")
+STUDIES = ("remedies", "backward", "all-to-all", "server", "resnet", "algorithms", "recipe", "weights", "time")
 
 
 class Options(OwnOptions):
@@ -64,15 +65,25 @@ class Options(OwnOptions):
 def main(options: Options) -> Report:
     """Measure what is missing, and print all results."""
     for study in options.studies:
-        if study in ("remedies", "backward", "resnet"):
+        if study in ("remedies", "backward", "all-to-all", "resnet"):
             register_images(options.cifar, "cifar10_clean", range(49500 if study == "resnet" else 25000), range(10000))
-        if study == "remedies":
+        if study == "server":
+            register_images(options.cifar, "cifar10_clean", range(6000), range(10000))
+            rows = [f"--alpha {alpha} --batch_norm {kind}" for alpha in (0.1, 0.8) for kind in ("local", "shared")]
+            yield from compare(options, {flags: f"{PHOTOS} --no-amp --protocol fedavg {flags}" for flags in rows})
+        elif study == "weights":
+            yield from compare_weights(options)
+        elif study == "remedies":
             yield from compare(options, {name: f"{PHOTOS} {flags}" for name, flags in REMEDIES.items()})
         elif study == "resnet":
             yield from compare(options, {"none": f"{RESNET} {PLAIN}", "all three": RESNET})
         elif study == "backward":
             graphs = {"ring": f"{PHOTOS} --alpha 0.1", "all-to-all": f"{PHOTOS} --mode all --alpha 0.1"}
             yield from compare(options, graphs, shares=(0.0, 0.25, 0.5))
+        elif study == "all-to-all":
+            flags = f"{PHOTOS} --no-amp --mode all --alpha 0.1"
+            yield from compare(options, {"the defaults": flags})
+            yield from compare(options, {"no adjustment": f"{flags} --logit_adjustment 0"}, shares=(0.5,))
         elif study == "algorithms":
             yield from compare_algorithms(options)
         elif study == "recipe":
@@ -83,14 +94,14 @@ def main(options: Options) -> Report:
             yield from compare_times(options)
 
 
-def compare(options: Options, rows: Mapping[str, str], shares: Iterable[float | None] = (None,)) -> Report:
+def compare(options: Options, rows: Mapping[str, str], shares: Iterable[float] = (BACKWARD_SHARE,)) -> Report:
     """Yield the accuracy of each row's flags, for each share of the backward term."""
     yield Table(["training", *map(str, options.seeds), "mean", "processor seconds"])
     for name, flags in rows.items():
         for share in shares:
             accuracies, seconds = zip(*(load(options, flags, seed, share) for seed in options.seeds), strict=True)
             shown = [f"{100 * accuracy:.1f}" for accuracy in (*accuracies, fmean(accuracies))]
-            yield [name if share is None else f"{name}, share {share}", *shown, f"{fmean(seconds):.0f}"]
+            yield [name if share == BACKWARD_SHARE else f"{name}, share {share}", *shown, f"{fmean(seconds):.0f}"]
 
 
 def compare_algorithms(options: Options) -> Report:
@@ -109,6 +120,18 @@ def compare_algorithms(options: Options) -> Report:
             yield [algorithm, str(alpha), *(f"{100 * fmean(run[0] for run in column):.1f}" for column in runs)]
 
 
+def compare_weights(options: Options) -> Report:
+    """Yield what weights by samples do to an MLP, and to the robust rules."""
+    rules = [f"--model mlp --mode all --byzantine 1:sign_flip --aggregation {rule}" for rule in ("median", "clipped")]
+    kinds = ("equal", "samples")
+    yield Table(["training", "alpha", *kinds])
+    for flags in ("--model mlp", *rules):
+        for alpha in (0.1, 0.8):
+            common = f"{flags} --epochs 15 --alpha {alpha} --worker_weights"
+            runs = [[load(options, f"{common} {kind}", seed) for seed in options.seeds] for kind in kinds]
+            yield [flags, str(alpha), *(f"{100 * fmean(run[0] for run in column):.1f}" for column in runs)]
+
+
 def compare_times(options: Options) -> Report:
     """Yield the time of a training with the default remedies, over that with none."""
     settings = [f"--model mlp --num_workers {N} --alpha {a} --min_shard 2" for N in (8, 64) for a in (0.1, 0.8)]
@@ -121,12 +144,10 @@ def compare_times(options: Options) -> Report:
         yield [flags, f"{median(ratios):.2f}"]
 
 
-def load(options: Options, flags: str, seed: int, share: float | None = None) -> tuple[float, float]:
+def load(options: Options, flags: str, seed: int, share: float = BACKWARD_SHARE) -> tuple[float, float]:
     """Return the stored result of a training."""
-    if share is None:
-        share = skew.choose_backward_share(Config(mode="all" if "--mode all" in flags else "ring"))
     name = re.sub(r"\W+", "-", f"{flags} {share} {seed}")
-    with mock.patch.object(skew, "choose_backward_share", return_value=share):
+    with mock.patch.object(Execution, "backward_share", share):
         return load_result(Path(options.results_dir), name, partial(train, flags, seed))
 
 

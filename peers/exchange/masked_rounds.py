@@ -80,9 +80,7 @@ class MaskedFleet(Fleet):
 
 def copy_common_part(fleet: Fleet) -> Tensor:
     """Return the first row [1, D] with zeros for the statistics that an owner keeps for itself."""
-    row_1D = fleet.rows_RD[:1].clone()
-    fleet.layout.keep_own(torch.zeros_like(row_1D), row_1D)
-    return row_1D
+    return fleet.layout.complete_rows(fleet.layout.select_sent(fleet.rows_RD[:1]))
 
 
 def average_rows(pool: Pool, matrix: sparse.csr_array, source_HX: Tensor) -> Tensor:

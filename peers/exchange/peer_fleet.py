@@ -113,14 +113,15 @@ class PeerFleet(ShardedFleet):
         return self._exchange_rows(route, A, adjoint, multiply, unused=unused)[0].view(len(block), adjoint.shape[1])
 
     def all_rows(self) -> Tensor:
-        """Return the rows [N, D] of all owners, with zeros for those that are gone."""
+        """Return the rows [N, D] of all owners, with zeros for those that are gone and for own statistics."""
         N = self.num_workers
         route = Route(
             sends=dict.fromkeys(self.post.others, np.array([self.post.me])),
             takes={k: np.array([k]) for k in range(N)},
         )
-        rows, _ = self._exchange_rows(route, N, self.rows_RD, lambda rows: place_rows(rows, route, N))
-        return rows.view(N, -1)
+        sent_1X = self.layout.select_sent(self.rows_RD)
+        rows, _ = self._exchange_rows(route, N, sent_1X, lambda rows: place_rows(rows, route, N))
+        return self.layout.complete_rows(rows.view(N, -1))
 
     def consensus(self) -> Tensor:
         """Return the mean [1, D] of the owners' rows. All owners get the same bits: they add in the same order, and on

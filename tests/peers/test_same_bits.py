@@ -115,4 +115,4 @@ def test_the_remedies_for_skew(tmp_path, graph):
     flags = f"--model cnn_quick --batch_size 6 --epochs 5 --lr 0.05 {graph}"
     job = check_same_bits(SmallTeam(tmp_path, folders, flags))[0].job
     assert job.engine.sharing and job.batches.ragged
-    assert job.class_counts_C.sum() == job.whole_N.sum() if graph else job.class_counts_C is None
+    assert job.class_counts_C.sum() == job.whole_N.sum()

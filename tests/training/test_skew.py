@@ -3,9 +3,11 @@
 import copy
 import csv
 
+import numpy as np
 import pytest
 import torch
 from safetensors.torch import load_file
+from sklearn.datasets import load_digits
 from torch import nn
 from torch.nn import functional as F
 
@@ -16,7 +18,8 @@ from decentralized.attribution.method import compute_objective
 from decentralized.data.core.batches import Batches
 from decentralized.experiments.cells import list_cells
 from decentralized.experiments.several_values import GridConfig
-from decentralized.training.core import skew
+from decentralized.storage.upgrade import upgrade_record
+from decentralized.training.core.prepared_job import Execution
 from decentralized.training.core.skew import adjust_logits, size_batches
 from decentralized.training.protocols import load_protocol
 from decentralized.utils.args import Config
@@ -78,6 +81,53 @@ def test_one_epoch_draws_every_sample(seed):
 
 def test_equal_shards_keep_the_batch_size():
     assert size_batches([162] * 7 + [161], 32).tolist() == [32] * 8
+
+
+@pytest.mark.parametrize("batches", ["proportional", "equal"])
+def test_a_round_waits_for_the_largest_batch(batches):
+    job = make_job(batches=batches)
+    largest = int(job.batches.sizes_N.max())
+    assert (largest > 8) == (batches == "proportional")
+    assert load_protocol(job.config).plan(job, 0).seconds == pytest.approx(0.01 * largest / 8)
+
+
+def test_only_a_very_large_batch_is_computed_in_passes():
+    job = digits_job(num_workers=32, partition="sizes", sizes=(600,) + (1,) * 31, max_train=None, min_shard=1, **ALL)
+    fleet = job.make_fleet()
+    schedule = fleet.schedule(torch.zeros(32, dtype=torch.int64))
+    large, small = (fleet.batch([k], schedule) for k in (0, 1))
+    passes = [part for _, part in large.list_passes(job.engine.largest_pass)]
+    assert len(passes) == 2 and torch.equal(torch.cat([part.ids for part in passes], 1), large.ids)
+    assert [part for _, part in small.list_passes(job.engine.largest_pass)] == [small]
+
+
+@pytest.mark.parametrize("engine", ["loop", "vmap"])
+def test_without_batch_norm_the_passes_add_up_to_the_batch(engine):
+    whole, cut = (digits_job(num_workers=3, alpha=0.3, epochs=1, engine=engine, **ALL) for _ in range(2))
+    cut.engine.largest_pass = 15
+    torch.testing.assert_close(train_fleet(cut).rows_RD, train_fleet(whole).rows_RD)
+
+
+def test_each_pass_has_its_own_statistics():
+    job = make_job(batch_norm="local", batches="equal", logit_adjustment=0.0, worker_weights="equal")
+    job.engine.largest_pass = 4
+    fleet = job.make_fleet()
+    batch = fleet.batch([0], fleet.schedule(torch.zeros(3, dtype=torch.int64)))
+    networks = [copy.deepcopy(job.model) for _ in range(2)]
+    for network, inputs, targets in zip(networks, batch.inputs[0].chunk(2), batch.targets[0].chunk(2), strict=True):
+        F.cross_entropy(network(inputs), targets).backward()
+    gradients = fleet._gradients(fleet.rows_RD[:1], batch).gradients
+    torch.testing.assert_close(gradients[0], sum(network[0].weight.grad for network in networks) / 2)
+    variance_K = job.engine.layout.state_dict(fleet.rows_RD[0])["1.running_var"]
+    torch.testing.assert_close(variance_K, sum(network[1].running_var for network in networks) / 2)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("kind", ["shared", "local"])
+def test_cascade_follows_the_passes(kind):
+    job = make_job(batch_norm=kind)
+    job.engine.largest_pass = 7
+    check_cascade(job)
 
 
 def test_only_very_unequal_batches_get_chunks_of_their_own():
@@ -169,11 +219,11 @@ def compute_plain_gradients(job, row_D, k, batch, share):
 
 
 @pytest.mark.parametrize("share", [0.0, 0.25])
-def test_the_gradient_is_that_of_autograd_with_constant_corrections(share, monkeypatch):
-    monkeypatch.setattr(skew, "choose_backward_share", lambda _: share)
+def test_the_gradient_is_that_of_autograd_with_constant_corrections(share):
     job = make_job()
+    job.engine.sharing.backward_share = share
     fleet = train_fleet(job)
-    batch = fleet.batch([2], *fleet.schedule(torch.full((3,), 24)))
+    batch = fleet.batch([2], fleet.schedule(torch.full((3,), 24)))
     expected = compute_plain_gradients(job, fleet.rows_RD[2], 2, batch, share)
     other = compute_plain_gradients(job, fleet.rows_RD[2], 2, batch, 0.25 - share)
     found = fleet._gradients(fleet.rows_RD[2:], batch).gradients
@@ -181,25 +231,152 @@ def test_the_gradient_is_that_of_autograd_with_constant_corrections(share, monke
     assert not torch.allclose(found[0], other[0], rtol=1e-3)
 
 
-def test_gossip_mixes_all_but_a_workers_own_statistics():
-    rows_ND = train_fleet(job := make_job(mode="all")).rows_RD
+@pytest.mark.parametrize("protocol", ["gossip", "qg", "d2", "fedavg"])
+def test_all_is_mixed_but_a_workers_own_statistics(protocol, monkeypatch):
+    widths, mix_into = set(), Fleet.mix_into
+    monkeypatch.setattr(Fleet, "mix_into", lambda *given: widths.add(given[2].shape[1]) or mix_into(*given))
+    rows_ND = train_fleet(job := make_job(mode="all", protocol=protocol, epochs=2)).rows_RD
     own = job.engine.layout.own_floats
     assert own == 3 * 9 + 1 and torch.allclose(rows_ND[0, :-own], rows_ND[1, :-own])
     assert not torch.allclose(rows_ND[0, -own:], rows_ND[1, -own:], atol=0.01)
+    assert sum(widths) == rows_ND.shape[1] - own
+    plan = load_protocol(job.config).plan(job, 0)
+    assert plan.sent_bytes == plan.messages * 8 * sum(widths)
+
+
+def test_the_name_of_a_graph_does_not_change_the_training():
+    ring, everybody = (train_fleet(make_job(mode=mode)).rows_RD for mode in ("ring", "all"))  # of three workers
+    torch.testing.assert_close(ring, everybody)
+
+
+@pytest.mark.parametrize(("mode", "share"), [("all", 0.5), ("ring", 0.25)])
+def test_a_stored_run_keeps_its_backward_share_and_one_pass(mode, share):
+    execution = dict(device="cpu", engine="loop", threads=1, channels_last=False, batch_parts=1)
+    record = upgrade_record({"format": 19, "config": {"mode": mode}, "execution": execution})
+    assert Execution(**record["execution"]) == Execution(**execution, backward_share=share, largest_pass=None)
+
+
+class Branching(nn.Module):
+    """Call one layer twice, also by a second name, and another one only for some batches."""
+
+    def __init__(self):
+        super().__init__()
+        self.first, self.second, self.head = nn.Linear(64, 4), nn.Linear(4, 4), nn.Linear(4, 10)
+        self.norm = self.again = nn.BatchNorm1d(4)
+        self.rare = nn.BatchNorm1d(4)
+
+    def forward(self, x):
+        hidden = self.again(3 + self.second(self.norm(self.first(x.flatten(1))).tanh())).tanh()
+        is_skipped = self.training and x[0, 0, 3, 3] > 0
+        return self.head(hidden if is_skipped else hidden + self.rare(hidden).tanh())
+
+
+class HalvesNorm(nn.BatchNorm1d):
+    """Normalize the halves of a batch apart, by the function and not by the parent class."""
+
+    def forward(self, x):
+        state = self.running_mean, self.running_var, self.weight, self.bias
+        return torch.cat([F.batch_norm(half, *state, self.training, self.momentum) for half in x.chunk(2)])
+
+
+def make_branching_job(**settings):
+    torch.manual_seed(0)
+    usual = dict(num_workers=2, max_train=64, batch_size=8, epochs=6, batch_norm="shared")
+    return digits_job(Branching().double(), **usual | settings)
+
+
+@pytest.mark.parametrize("kind", ["twice", "halves"])
+def test_all_calls_of_a_layer_count_in_its_statistics(kind):
+    network = Branching() if kind == "twice" else nn.Sequential(nn.Flatten(), nn.Linear(64, 10), HalvesNorm(10))
+    job = digits_job(network.double(), num_workers=2, batch_size=8, batch_norm="shared")
+    name, inputs = "norm" if kind == "twice" else "2", []
+    fleet = job.make_fleet()
+    plain = copy.deepcopy(network)
+    plain.get_submodule(name).register_forward_pre_hook(lambda _, given: inputs.append(given[0]))
+    plain(fleet.batch([0], fleet.schedule(torch.zeros(2, dtype=torch.int64))).inputs[0])
+    calls = torch.cat(inputs).chunk(2)
+
+    fleet.step(torch.zeros(2, dtype=torch.int64), lr=0.0)
+    own_3K = job.engine.layout.sharing[-1].view(fleet.rows_RD[0])[:-1].view(3, -1)[:, : calls[0].shape[1]]
+    torch.testing.assert_close(own_3K[0], sum(call.mean(0) for call in calls) / 2)
+    torch.testing.assert_close(own_3K[1], sum(call.var(0) for call in calls) / 2)
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("settings", [
-    {}, {"protocol": "qg"}, {"optimizer": "adamw", "lr": 0.01, "eps": 1e-3}, {"engine": "vmap"},
-])  # fmt: skip
-def test_cascade_is_the_derivative_of_a_retraining(settings):
-    job = make_job(**settings)
+def test_sharing_does_not_harm_layers_that_are_called_twice_or_skipped():
+    losses = []
+    for kind in ("shared", "local"):
+        job = make_branching_job(batch_norm=kind, max_train=800, batch_size=16, epochs=8, partition="iid")
+        fleet, ids_m = train_fleet(job), torch.arange(len(job.test_samples.targets_n))
+        losses.append(fleet.evaluate(job.test_samples, ids_m, fleet.consensus())["loss"].item())
+    assert losses[0] < 1.1 * losses[1]
+
+
+def check_cascade(job):
     run = recorded(job)
     _, gradient_ND = compute_objective(run, run.final(), "nodes")
     slopes_n = differentiate_run(run, gradient_ND)
     for shard in job.shards[:2]:
         assert slopes_n[shard[0]].item() == pytest.approx(finite_difference(job, int(shard[0])), rel=1e-4)
     torch.testing.assert_close(differentiate_run(run, torch.stack([gradient_ND, -gradient_ND]))[1], -slopes_n)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("kind", ["shared", "local"])
+def test_cascade_follows_layers_that_are_called_twice_or_skipped(kind):
+    check_cascade(make_branching_job(batch_norm=kind))
+
+
+def test_under_a_server_a_round_keeps_its_correction_and_ends_with_the_mixture():
+    job = make_job(protocol="fedavg", batches="equal", epochs=2)
+    fleet, P = train_fleet(job), job.engine.layout.P
+    places_U, _ = job.engine.sharing.locate(fleet.device)
+    k = int(job.whole_N.argmax())
+
+    def read_means():
+        return fleet.rows_RD[k, P + places_U[:-1]].view(2, 3, -1).clone()
+
+    common_3K, own_3K = read_means()
+    steps = int(fleet.round_steps_N[k])
+    for step in range(steps - 1):
+        fleet.step(torch.full((3,), 2 * steps + step), lr=0.1, workers=[k])
+    later_common_3K, later_own_3K = read_means()
+    assert not torch.allclose(later_own_3K, own_3K)
+    torch.testing.assert_close(later_own_3K[0] - later_common_3K[0], own_3K[0] - common_3K[0])
+
+    fleet.step(torch.full((3,), 3 * steps - 1), lr=0.1, workers=[k])
+    sent_3K, last_own_3K = read_means()
+    torch.testing.assert_close(sent_3K[:2], last_own_3K[:2] + torch.outer(
+        torch.tensor([0.0, 1.0]).double(), (own_3K[0] - common_3K[0]).square()
+    ))  # fmt: skip
+
+
+@pytest.mark.slow
+def test_fedavg_learns_from_unequal_scanners():
+    X, y = load_digits(return_X_y=True)
+    owner = np.arange(len(y)) % 3
+    gain, offset = np.array([[15, 4, 2], [0, 150, 40]])[:, owner, None, None]
+    scans = (X.reshape(-1, 8, 8) * gain + offset).astype("uint8")
+
+    def measure(**flags):
+        torch.manual_seed(0)
+        network = nn.Sequential(nn.Conv2d(1, 8, 3), nn.BatchNorm2d(8), nn.ReLU(), nn.Flatten(), nn.Linear(288, 10))
+        run = dl.train(
+            (scans[:1200], y[:1200], scans[1200:], y[1200:]), owners=(owner[:1200], owner[1200:]), model=network,
+            protocol="fedavg", epochs=8, quiet=True, **flags,
+        )  # fmt: skip
+        return run.summary["test_accuracy"]
+
+    assert measure() > measure(batch_norm="local") + 0.1
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("settings", [
+    {}, {"protocol": "qg"}, {"optimizer": "adamw", "lr": 0.01, "eps": 1e-3}, {"engine": "vmap"},
+    {"protocol": "fedavg"},
+])  # fmt: skip
+def test_cascade_is_the_derivative_of_a_retraining(settings):
+    check_cascade(make_job(**settings))
 
 
 @pytest.mark.parametrize("settings", [{"engine": "threads", "threads": 2}, {"engine": "vmap"}])
@@ -274,11 +451,12 @@ def test_every_method_scores_a_run_with_all_remedies(tmp_path, own_network):
 @pytest.mark.parametrize(("flags", "expected"), [
     ("--model mlp", ("proportional", "shared", 0)),
     ("--model cnn_quick", ("proportional", "shared", 0.5)),
-    ("--model cnn_quick --mode all", ("proportional", "shared", 0)),
+    ("--model cnn_quick --mode all", ("proportional", "shared", 0.5)),
     ("--model resnet18", ("proportional", "shared", 0)),
     ("--model mlp --recipe skewed", ("proportional", "shared", 0.5)),
     ("--model cnn_quick --aggregation median", ("proportional", "local", 0.5)),
-    ("--model cnn_quick --protocol fedavg", PLAIN),
+    ("--model cnn_quick --protocol fedavg", ("equal", "shared", 0)),
+    ("--model cnn_quick --protocol chained", PLAIN),
     ("--model cnn_quick --num_workers 1", PLAIN),
     ("--model mlp --dp_noise 1", PLAIN),
 ])  # fmt: skip
@@ -294,4 +472,19 @@ def test_private_training_refuses_them(tmp_path, capsys):
 
 def test_the_cells_of_a_grid_use_the_same_ones():
     _, cells = list_cells("--model cnn_quick --protocol gossip fedavg".split(), GridConfig)
-    assert {(cell.config.batches, cell.config.batch_norm, cell.config.logit_adjustment) for cell in cells} == {PLAIN}
+    remedies = {(cell.config.batches, cell.config.batch_norm, cell.config.logit_adjustment) for cell in cells}
+    assert remedies == {("equal", "shared", 0)}
+
+
+@pytest.mark.parametrize("flags", ["--model cnn_quick", "--model resnet18", "--recipe skewed", "--dataset_name air"])
+def test_no_default_depends_on_the_graph(flags):
+    ring, *others = (vars(parse(Config, [*flags.split(), "--mode", mode], "")) for mode in ("ring", "all", "base"))
+    assert all({**other, "mode": "ring"} == ring for other in others)
+
+
+@pytest.mark.parametrize(("flags", "expected"), [
+    ("", "samples"), ("--model mlp --protocol d2", "samples"), ("--dataset_name air", "samples"),
+    ("--model mlp --dp_noise 1", "equal"), ("--aggregation median", "equal"),
+])  # fmt: skip
+def test_workers_count_by_their_samples(flags, expected):
+    assert parse(Config, flags.split(), "").worker_weights == expected

@@ -152,7 +152,7 @@ def test_a_step_is_that_of_a_loop_over_samples(monkeypatch, model, channels_last
                             weights_Mn=weights_1n, optimizer=SGD(), privacy=Privacy(0.0, 0.7),
                             poisson=True)  # fmt: skip
         before, rows_RD = start(fleet), fleet.rows_RD.clone()
-        ids_NB, _ = fleet.schedule(torch.zeros(4, dtype=torch.int64))
+        ids_NB = fleet.schedule(torch.zeros(4, dtype=torch.int64)).ids_NB
         fleet.step(torch.zeros(4, dtype=torch.int64), 1.0)
         for k, ids in enumerate(ids_NB.tolist()):
             ids = [i for i in ids if i >= 0]
@@ -179,7 +179,7 @@ def test_a_step_is_that_of_opacus(model):
     optimizer = optimizers.DPOptimizer(sgd, noise_multiplier=0.0, max_grad_norm=0.5, expected_batch_size=6)
     for t in range(3):
         steps_N = torch.tensor([t])
-        images, labels = samples.plain(fleet.schedule(steps_N)[0][0])
+        images, labels = samples.plain(fleet.schedule(steps_N).ids_NB[0])
         optimizer.zero_grad()
         cross_entropy(theirs(images), labels).backward()
         optimizer.step()

@@ -25,13 +25,15 @@ from decentralized.data.dataset_loader import Dataset
 from decentralized.training.core.data_split import read_dropped_ids
 from decentralized.training.core.frozen_features import FrozenNetwork
 from decentralized.training.core.run_identity import Identity
-from decentralized.training.core.skew import adjust_logits
+from decentralized.training.core.skew import adjust_logits, has_proportional_batches
 from decentralized.utils.args import Config
 from decentralized.utils.config.conditions import WITHOUT_SERVER
 from decentralized.utils.config.defaults import is_default
 from decentralized.utils.random import derive_seed
+from decentralized.utils.registry import SERVERS, find_built_in
 from decentralized.utils.scheduler import learning_rate
 from decentralized.workers.engines.engine import Engine
+from decentralized.workers.engines.shared_statistics import BACKWARD_SHARE
 from decentralized.workers.optimizers import Adam, Optimizer
 from decentralized.workers.parallel import distributed
 from decentralized.workers.parallel.stages import Stage, StagedFleet, in_time
@@ -46,18 +48,27 @@ T = TypeVar("T")
 @dataclass(frozen=True)
 class Execution:
     """What could change the bits of a run besides its configuration: chosen at the first start,
-    recorded in config.json, and reused by resume, replay, audit and stage 2."""
+    recorded in config.json, and reused by resume, replay, audit and stage 2.
+
+    ``backward_share``: of shared statistics. ``largest_pass``: a batch of more samples is computed in several passes
+    (None: never)."""
 
     device: str
     engine: str
     threads: int
     channels_last: bool
     batch_parts: int = 1
+    backward_share: float = BACKWARD_SHARE
+    largest_pass: int | None = None
 
     def __post_init__(self) -> None:
         kinds = {"device": str, "engine": str, "threads": int, "channels_last": bool, "batch_parts": int}
+        kinds["backward_share"] = float
         odd = [name for name, kind in kinds.items() if type(getattr(self, name)) is not kind]
-        if odd or min(self.threads, self.batch_parts) < 1:
+        counts = [self.threads, self.batch_parts]
+        if self.largest_pass is not None:
+            counts.append(self.largest_pass)
+        if odd or any(type(count) is not int or count < 1 for count in counts):
             raise TypeError(f"no execution: {vars(self)}")  # of a damaged record
 
     def to_json(self) -> dict[str, Any]:
@@ -152,7 +163,8 @@ class Job:
             c.num_workers,
             derive_seed(c.seed, "virtual time"),
             step_ms=c.step_ms,
-            row_bytes=self.engine.layout.num_floats * self.samples.dtype.itemsize,
+            row_bytes=self.engine.layout.num_sent * self.samples.dtype.itemsize,
+            work_N=self.batches.sizes_N.numpy() / c.batch_size if has_proportional_batches(c) else 1.0,
             speed_spread=c.speed_spread,
             latency_ms=c.latency_ms,
             bandwidth_mbps=c.bandwidth_mbps,
@@ -182,6 +194,17 @@ class Job:
     def count_steps(self, epochs: float) -> int:
         """Return the local steps that each worker makes in so many epochs."""
         return math.ceil(epochs * self.steps_per_epoch)
+
+    def count_local_steps(self, length: float = 1) -> Tensor:
+        """Return the local steps [N] that ``--local_epochs`` passes over each worker's own shard take. Pruned samples
+        count, so that stage 2 makes as many steps as stage 1. Each worker makes a step at least.
+
+        ``length``: of the round, as a share of a full one."""
+        steps_N = -(-self.whole_N // self.whole_N.clamp(max=self.config.batch_size))
+        steps_N = self.config.local_epochs * steps_N.double()
+        if length < 1:
+            steps_N = (length * steps_N).round(decimals=6).clamp(min=1)  # an error of rounding must not add a step
+        return steps_N.ceil().long()
 
     def learning_rate(self, r: int, total_rounds: int) -> float:
         """The schedule at round r, a pure function."""
@@ -267,6 +290,7 @@ class Job:
             privacy=self.privacy,
             step_weights_N=self.step_weights_N,
             worker_weights_N=self.worker_weights_N,
+            round_steps_N=self.count_local_steps() if find_built_in(self.config.protocol) in SERVERS else None,
         )
         if self.byzantine is not None:
             fleet.uncounted = frozenset(self.byzantine.workers)

@@ -25,9 +25,14 @@ IMAGINED = 10  # samples per class that a worker is taken to have beside its own
 def make_batches(config: Config, shards: Sequence[Tensor], seed: int, poisson: bool = False) -> Batches:
     """Return the batches of a run on these shards."""
     drawn = [shard if len(shard) else max(shards, key=len) for shard in shards]  # idle workers never use their batches
-    if not is_used(config, "batches") or not WITHOUT_SERVER.counts(config):
+    if not has_proportional_batches(config):
         return Batches(drawn, config.batch_size, seed, poisson)
     return Batches(drawn, size_batches([len(shard) for shard in shards], config.batch_size), seed, poisson)
+
+
+def has_proportional_batches(config: Config) -> bool:
+    """Return whether a larger shard gets larger batches. A worker that trains alone gets more steps instead."""
+    return is_used(config, "batches") and WITHOUT_SERVER.counts(config)
 
 
 def size_batches(lengths: Sequence[int], mean_size: int) -> Tensor:
@@ -36,11 +41,6 @@ def size_batches(lengths: Sequence[int], mean_size: int) -> Tensor:
     steps = math.ceil(sum(lengths) / (len(lengths) * mean_size))
     sizes_N = torch.maximum((mean_size * lengths_N / lengths_N.mean()).round(), (lengths_N / steps).ceil())
     return sizes_N.long().clamp(min=min(SMALLEST_BATCH, mean_size))
-
-
-def choose_backward_share(config: Config) -> float:
-    """Return the share of the backward term of shared statistics. On a sparse graph, the gossiped gradient is late."""
-    return 0.5 if config.mode == "all" else 0.25
 
 
 def adjust_logits(

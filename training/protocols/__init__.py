@@ -390,12 +390,5 @@ def has_whole_rounds(job: Job) -> bool:
 
 
 def local_epoch_steps(job: Job, length: float = 1) -> Tensor:
-    """Return the local steps [N] that ``--local_epochs`` passes over each worker's own shard take. Pruned samples
-    count, so that stage 2 makes as many steps as stage 1. Each worker makes a step at least.
-
-    ``length``: of the round, as a share of a full one."""
-    steps_N = -(-job.whole_N // job.whole_N.clamp(max=job.config.batch_size))
-    steps_N = job.config.local_epochs * steps_N.double()
-    if length < 1:
-        steps_N = (length * steps_N).round(decimals=6).clamp(min=1)  # an error of rounding must not add a step
-    return steps_N.ceil().long()
+    """Return the local steps [N] of a round."""
+    return job.count_local_steps(length)

@@ -185,7 +185,7 @@ def build_on_split(
     make_private(config, models[0])
     check_batch_norm(config, models[0], samples.shape, batches)
     if is_used(config, "batch_norm"):
-        share_statistics(models[0], skew.choose_backward_share(config))
+        share_statistics(models[0], (execution or Execution).backward_share)
 
     execution = execution or choose_new_execution(config, models[0], samples, batches)
     engine = make_engine(config, models[0], execution, may_pad_rows)

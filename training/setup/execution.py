@@ -21,11 +21,13 @@ from decentralized.utils.process.command import undo_at_end
 from decentralized.utils.process.devices import keep_products_exact, make_cudnn_deterministic, set_tf32
 from decentralized.utils.process.machine import cores
 from decentralized.utils.registry import OPTIMIZERS, load
+from decentralized.workers.derivatives import piece_size
 from decentralized.workers.engines.engine import IN_PARTS, Engine, cuts_batches
 from decentralized.workers.optimizers import Optimizer
 from decentralized.workers.parallel import distributed
 from decentralized.workers.tuning import adapt_engine, batch_parts, choose_execution, splits
 
+BATCHES_A_PASS = 4  # a large shard's batch takes at most the memory of so many batches of --batch_size
 OLD_GPU_ADVICE = "An old card or driver needs a PyTorch that is built for an older CUDA"
 CPU_BUILD_ADVICE = "install a CUDA build (https://pytorch.org/get-started/locally/), or use --device cpu"
 
@@ -145,7 +147,8 @@ def choose_new_execution(config: Config, model: nn.Module, samples: Samples, bat
     if config.engine == "auto":
         engine = adapt_engine(engine, device.type, may_record=not config.ledger)  # a signed run cannot fall back
     parts = choose_batch_parts(config, model, samples, batches, engine, threads * processes)
-    return Execution(name_device(device), engine, threads, channels_last, parts)
+    largest_pass = max(BATCHES_A_PASS * config.batch_size, piece_size(samples))
+    return Execution(name_device(device), engine, threads, channels_last, parts, largest_pass=largest_pass)
 
 
 def name_device(device: torch.device) -> str:
@@ -211,6 +214,7 @@ def make_engine(config: Config, model: nn.Module, execution: Execution, may_pad_
         find_device(execution.device), model, execution.engine, execution.threads, execution.channels_last,
         autocast_of(config), execution.batch_parts, may_pad_rows,
     )  # fmt: skip
+    engine.largest_pass = execution.largest_pass
     engine.may_fall_back = config.engine == "auto" and not config.ledger
     if engine.batched or config.dp_noise is not None:  # fused attention cannot be batched
         undo_at_end(partial(torch.backends.cuda.enable_flash_sdp, torch.backends.cuda.flash_sdp_enabled()))

@@ -63,9 +63,10 @@ def estimate_training(job: Job) -> MemoryNeeds:
     if job.initial_ND.device.type == "cpu" and not engine.layout.is_canonical:
         held += count_stored_bytes(job)  # while a checkpoint is written
     at_once = min(job.config.num_workers, STREAMS if engine.recorded else engine.workers_a_chunk * engine.threads)
-    batch = int(job.batches.sizes_N.max()) * count_activation_bytes(job)
+    sizes_N = job.batches.sizes_N.clamp(min=0, max=engine.largest_pass)
+    batch = int(sizes_N.max()) * count_activation_bytes(job)
     smallest_pass = 0 if job.privacy else batch // (2 * engine.parts * job.config.stages)  # half, in mixed precision
-    largest_batches = int(job.batches.sizes_N.sort().values[-at_once:].sum()) * count_activation_bytes(job)
+    largest_batches = int(sizes_N.sort().values[-at_once:].sum()) * count_activation_bytes(job)
     passes = smallest_pass, int(BACKWARD * largest_batches) + at_once * 2 * row
     return MemoryNeeds(held + min(0, further), held + further + row, passes)
 

@@ -283,7 +283,8 @@ class ClockFlags:
         "(0: equal speeds)", check=NOT_NEGATIVE,
     )
     step_ms: float = flag(
-        10.0, help="simulated duration of one training step for a worker of speed 1, in milliseconds", check=POSITIVE,
+        10.0, help="simulated duration of a step on --batch_size samples for a worker of speed 1, in milliseconds",
+        check=POSITIVE,
     )
     latency_ms: float = flag(
         0.0, help="simulated latency of a message, in milliseconds", check=NOT_NEGATIVE, when=HAS_LINKS,

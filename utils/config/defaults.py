@@ -22,7 +22,7 @@ from decentralized.utils.config.augmentation import may_augment_photos
 from decentralized.utils.config.network_kinds import QUICK_NETWORKS, RESNETS, TABLE_NETWORKS
 from decentralized.utils.config.skew_flags import may_use
 from decentralized.utils.process.progress import say_once
-from decentralized.utils.registry import BUILT_IN, NEIGHBOURS, SERVERLESS, find_built_in, get_reader_name
+from decentralized.utils.registry import BUILT_IN, NEIGHBOURS, SERVERLESS, SERVERS, find_built_in, get_reader_name
 
 C = TypeVar("C", bound=Config)
 
@@ -87,7 +87,7 @@ def choose_defaults(command: type[Config], flags: Mapping[str, Any]) -> dict[str
     settle("gamma", choose_gamma)
     settle("worker_weights", choose_worker_weights)
     settle("batches", lambda s: "proportional" if suits(s, "batches", *NEIGHBOURS, "local") else "equal")
-    settle("batch_norm", lambda s: "shared" if suits(s, "batch_norm", *SERVERLESS) else "local")
+    settle("batch_norm", lambda s: "shared" if suits(s, "batch_norm", *SERVERLESS, *SERVERS) else "local")
     settle("logit_adjustment", choose_logit_adjustment)
     settle("photo_augment", choose_photo_augmentation)
     settle("min_shard", lambda s: None if s.data == "table" else Config.min_shard)  # None: see fit_to_table

@@ -5,9 +5,9 @@ from __future__ import annotations
 from typing import Any
 
 from decentralized.utils.config.algorithm_flags import is_robust
-from decentralized.utils.config.conditions import STEPS, WITHOUT_SERVER, only
+from decentralized.utils.config.conditions import STEPS, only
 from decentralized.utils.config.fields import NOT_NEGATIVE, When, declared, flag, flag_group
-from decentralized.utils.registry import SERVERLESS
+from decentralized.utils.registry import SERVERLESS, SERVERS
 
 REMEDIES = ("batches", "batch_norm", "logit_adjustment")
 SHARES_COUNTS = When(lambda c: c.protocol != "local", "a worker alone does not know the classes of the others")
@@ -29,8 +29,8 @@ class SkewFlags:
     )  # fmt: skip
     batch_norm: str = flag(
         "local", help="which statistics BatchNorm uses in training. 'shared' corrects a batch by statistics that the "
-        "workers gossip, and is the default without a server. 'local' uses only the worker's own batch",
-        choices=("shared", "local"), when=(WITHOUT_SERVER, TRUSTS_ALL),
+        "workers average, and is the default. 'local' uses only the worker's own batch",
+        choices=("shared", "local"), when=(only("protocol", *SERVERLESS, *SERVERS), TRUSTS_ALL),
     )  # fmt: skip
     logit_adjustment: float = flag(
         0.0, help="in training, a worker adds X times log(its class shares / those of all workers) to its logits. The "

@@ -34,6 +34,7 @@ from decentralized.networks.randomness import drawn_by
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process import devices
 from decentralized.utils.registry import ENGINES
+from decentralized.workers.engines.batch_statistics import average_calls, collect_calls, let_layers_measure
 from decentralized.workers.engines.row_layout import (
     GPU_ALIGNMENT,
     Entry,
@@ -43,12 +44,7 @@ from decentralized.workers.engines.row_layout import (
     shell,
     ties_of,
 )
-from decentralized.workers.engines.shared_statistics import (
-    OfWorker,
-    SharedStatistics,
-    collect_means,
-    let_layers_measure,
-)
+from decentralized.workers.engines.shared_statistics import OfWorker, SharedStatistics
 from decentralized.workers.engines.step_batch import Batch
 
 R = TypeVar("R")
@@ -74,6 +70,7 @@ class Engine:
     ``name``: 'threads', 'loop', 'vmap' or 'graph'. ``threads``: Python threads that run chunks.
     ``autocast``: dtype of mixed precision (bfloat16) or None. ``vmap_chunk``: most workers of a chunk of 'vmap'.
     ``parts``: parts that a worker's batch is cut into, for threads that would idle (of 'threads' and 'loop').
+    ``largest_pass``: a batch of more samples is computed in several passes, to save memory (None: never).
     """
 
     model: nn.Module
@@ -83,6 +80,7 @@ class Engine:
     autocast: torch.dtype | None = None
     vmap_chunk: int = VMAP_CHUNK
     parts: int = 1
+    largest_pass: int | None = None
     local: threading.local = field(default_factory=threading.local, repr=False)
     _pool: ThreadPoolExecutor | None = field(default=None, repr=False)
     _kept: dict[Hashable, tuple] = field(default_factory=dict, repr=False)
@@ -266,9 +264,9 @@ class Engine:
 
     def measure(self, tensors: dict[str, Tensor], inputs: Tensor) -> tuple[Tensor, dict[str, Tensor]]:
         """Outputs of ONE worker in training, and the statistics of the batch in the layers that share theirs."""
-        with collect_means() as means:
+        with collect_calls() as calls:
             outputs = self.call(tensors, inputs, train=True)
-        return outputs, {**tensors, **means}
+        return outputs, {**tensors, **average_calls(calls)}
 
     def named(self, tensors: dict[str, Tensor]) -> dict[str, Tensor]:
         """The tensors of a row under all the names that a network has for them, and what no row holds."""

@@ -66,7 +66,8 @@ class RowLayout:
     ``RowLayout(model, channels_last, align)``; ``parameters`` and ``buffers`` are the entries in row order, which
     start at multiples of ``align``; ``P`` and ``D`` the floats of the first and of both, ``num_parameters`` and
     ``num_floats`` without the gaps. ``sharing``: what shared statistics keep beside the network's tensors
-    (shared_statistics.py). Gossip leaves the last ``own_floats`` of a row as they are.
+    (shared_statistics.py). The last ``own_floats`` of a row are never sent. ``num_sent`` counts the others, without
+    the gaps.
     """
 
     def __init__(self, model: nn.Module, channels_last: bool = False, align: int = 1):
@@ -85,15 +86,19 @@ class RowLayout:
         self.own_floats = self.D - self.sharing[-1].offset if K else 0
         self.num_parameters = sum(e.numel for e in self.parameters)
         self.num_floats = sum(e.numel for e in self.entries + self.sharing)
+        self.num_sent = sum(e.numel for e in self.entries + self.sharing[:-1])
 
     @property
     def entries(self) -> list[Entry]:
         return self.parameters + self.buffers
 
-    def keep_own(self, before: Tensor, mixed: Tensor) -> None:
-        """Put what each worker keeps for itself back into rows that gossip has mixed."""
-        if self.own_floats:
-            mixed[:, -self.own_floats :] = before[:, -self.own_floats :]
+    def select_sent(self, rows_nD: Tensor) -> Tensor:
+        """Return a view of rows without what each worker keeps for itself."""
+        return rows_nD[:, : self.D - self.own_floats]
+
+    def complete_rows(self, sent_nX: Tensor) -> Tensor:
+        """Return whole rows [n, D] from what was sent of them, with zeros for the rest."""
+        return nn.functional.pad(sent_nX, (0, self.own_floats))
 
     def unfilled(self, like: Tensor) -> Tensor:
         """Memory for rows whose tensors will be filled: what lies between them is zero."""

@@ -17,6 +17,13 @@ classes. So that gradient, dL/dd, has an own and a gossiped running mean too. A 
 
 That is the gradient of a linear term in the input's mean, which is added to the loss.
 
+A server averages only after many steps, in which a running mean would forget the other workers. So the common
+statistics, in the place of the gossiped ones, move along with the worker's own during a round. The correction then
+stays about as it was. After its last step a worker sends its term of their mixture, as FedAvg sends running statistics.
+
+If a step calls a layer several times, the batch's statistics are the mean over the calls. If it skips a layer, they are
+the gossiped ones, so that a correction fades while it is not measured.
+
 All of this state lies in the worker's row, so checkpoints, replays and adjoints carry it. A step maps the row's
 statistics to new ones by differentiable operations, and ``cascade`` differentiates that map.
 
@@ -26,19 +33,18 @@ updates, B batch, C outputs.
 
 from __future__ import annotations
 
-import contextlib
-import threading
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
 import torch
 from torch import Tensor, nn
-from torch.nn.modules.batchnorm import _BatchNorm
 
 from decentralized.networks.shared_norms import list_shared_norms
 from decentralized.workers.engines.row_layout import RowLayout
+from decentralized.workers.engines.step_batch import Batch
 
 MOMENTUM = 0.1  # of all running means; with more, the gossiped ones follow a worker's own classes
+BACKWARD_SHARE = 0.25  # only a part, because the gossiped gradient is late on a sparse graph
 LARGEST = 3.0  # of r, 1 / r and |d|
 FIRST_STEP, LAST_STEP = 10, 20  # the corrections are faded in between these, once the running means have settled
 
@@ -48,8 +54,6 @@ Measure = Callable[[Tensors, Tensor], tuple[Tensor, Tensors]]
 # A function of one worker's tensors and inputs, and what applies it to a chunk whose workers have further tensors.
 OfWorker = Callable[[Tensors, Tensor], tuple[Tensor, list[Tensor]]]
 EachWorker = Callable[[OfWorker, Tensors], tuple[Tensor, list[Tensor]]]
-
-_collected = threading.local()
 
 
 class SharedStep(NamedTuple):
@@ -96,14 +100,15 @@ class SharedStatistics:
 
     def differentiate(
         self, each_worker: EachWorker, measure: Measure, compute_loss: Callable[[Tensor], Tensor],
-        parameters: Sequence[Tensor], statistics_nS: Tensor, weights_n: Tensor, create_graph: bool = False,
+        parameters: Sequence[Tensor], statistics_nS: Tensor, batch: Batch, create_graph: bool = False,
     ) -> SharedStep:  # fmt: skip
-        """Return a step's gradients and statistics. ``weights_n``: of the workers' losses."""
+        """Return a step's gradients and statistics."""
+        assert batch.worker_weights is not None
         places_U, eps_K = self.locate(statistics_nS.device)
         means_nU, steps_n1 = statistics_nS.index_select(1, places_U).split([6 * len(eps_K), 1], 1)
         means_n23K = means_nU.unflatten(1, (2, 3, -1))  # gossiped and own; of the input, its variance and the gradient
         gossiped_n3K, own_n3K = means_n23K.unbind(1)
-        weights_n1 = weights_n[:, None]
+        weights_n1 = batch.worker_weights[:, None]
 
         # 1. The corrections.
         fade_n1 = ((steps_n1 - FIRST_STEP) / (LAST_STEP - FIRST_STEP)).clamp(0, 1)
@@ -135,6 +140,10 @@ class SharedStatistics:
             new_n23K = torch.lerp(means_n23K, batch_n13K.to(means_n23K.dtype), rates_n21[..., None])
             shift_n2K = batch_n13K[:, :, 0] - means_n23K[:, :, 0]
             new_n23K[:, :, 1] += rates_n21 * (1 - rates_n21) * shift_n2K.square()  # as in the variance of a mixture
+            if batch.ends_round is not None:
+                own_n3K = new_n23K[:, 1]
+                common_n3K = follow_own_means(means_n23K, own_n3K, steps_n1 == 1, batch.ends_round, eps_K)
+                new_n23K = torch.stack([common_n3K, own_n3K], 1)
             updated_nU = torch.cat([new_n23K.flatten(1), steps_n1.clamp(max=LAST_STEP)], 1)
         return SharedStep(gradients, loss_n.detach(), updated_nU)
 
@@ -154,32 +163,19 @@ class SharedStatistics:
         return tensors
 
 
-class MeasuringNorm(_BatchNorm):
-    """Keep the mean of what is normalized. A user's subclass may rearrange its input before it gets here."""
+def follow_own_means(
+    old_n23K: Tensor, own_n3K: Tensor, is_first_n1: Tensor, is_last_n: Tensor, eps_K: Tensor
+) -> Tensor:
+    """Return the common means [n, 3, K] after a step under a server, from the own means after that step.
 
-    buffer_name: str
-    is_batched: bool
+    ``is_first_n1``: the step is a worker's first one of all. ``is_last_n``: it is the last one of its round."""
+    # 1. Keep the distance to the own means. For a variance that is a ratio, so that it stays positive.
+    old_common_n3K, old_own_n3K = old_n23K.unbind(1)
+    mean_nK, _, gradient_nK = (old_common_n3K + own_n3K - old_own_n3K).unbind(1)
+    variance_nK = old_common_n3K[:, 1] * (own_n3K[:, 1] + eps_K) / (old_own_n3K[:, 1] + eps_K)
+    common_n3K = torch.where(is_first_n1[..., None], own_n3K, torch.stack([mean_nK, variance_nK, gradient_nK], 1))
 
-    def forward(self, input: Tensor) -> Tensor:
-        """Normalize as usual. The gradient of a sum takes no memory, unlike that of a mean."""
-        if hasattr(_collected, "means") and (input.requires_grad or self.is_batched):  # vmap hides requires_grad
-            total_K = input.sum([0, *range(2, input.dim())])
-            _collected.means[self.buffer_name] = total_K * (input.shape[1] / input.numel())
-        return super().forward(input)
-
-
-def let_layers_measure(template: nn.Module, is_batched: bool) -> None:
-    """Let the sharing layers of a network in training leave the batch's statistics in the place of the running ones."""
-    for name, layer in list_shared_norms(template).items():
-        layer.__class__ = type(type(layer).__name__, (type(layer), MeasuringNorm), {})
-        vars(layer).update(momentum=1.0, buffer_name=f"{name}.running_mean", is_batched=is_batched)
-
-
-@contextlib.contextmanager
-def collect_means() -> Iterator[Tensors]:
-    """Yield the means of the layers' inputs with their gradients, by the names of their buffers."""
-    _collected.means = {}
-    try:
-        yield _collected.means
-    finally:
-        del _collected.means
+    # 2. Send this worker's term of the mixture of all.
+    own_mean_nK, own_variance_nK, own_gradient_nK = own_n3K.unbind(1)
+    spread_nK = own_variance_nK + (own_mean_nK - common_n3K[:, 0]).square()
+    return torch.where(is_last_n[:, None, None], torch.stack([own_mean_nK, spread_nK, own_gradient_nK], 1), common_n3K)

@@ -1,17 +1,27 @@
 """What a chunk of workers trains on at one step, and what that asks of their parameters.
 
-Legend: n workers of a chunk, B batch.
+Legend: N workers, n workers of a chunk, B batch.
 """
 
 from __future__ import annotations
 
 import operator
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import reduce
+from itertools import pairwise
 from typing import NamedTuple
 
 from torch import Tensor
+
+
+class Schedule(NamedTuple):
+    """Hold what each worker trains on at its step [N]: sample ids [N, B], and the hashes [N, B] that determine how each
+    is augmented, and what the network and private steps draw (None: nothing is random)."""
+
+    steps_N: Tensor
+    ids_NB: Tensor
+    keys_NB: Tensor | None
 
 
 @dataclass
@@ -19,7 +29,8 @@ class Batch:
     """What one chunk trains on at one step: inputs [n, B, ...], targets [n, B, ...], weights [n, B]
     (0 on padding and on samples that are switched off), sizes [n] (samples, whatever their weight), ids [n, B].
     ``keys``: hashes [n] of (seed, worker, step), where the step draws random numbers. ``first``: where a part begins
-    in its batch. ``worker_weights`` [n]: of the workers' losses, where statistics are shared."""
+    in its batch. ``worker_weights`` [n]: of the workers' losses, where statistics are shared. ``ends_round`` [n]:
+    whether this is a worker's last step before a server averages these statistics."""
 
     inputs: Tensor
     targets: Tensor
@@ -29,6 +40,7 @@ class Batch:
     keys: Tensor | None = None
     first: int = 0
     worker_weights: Tensor | None = None
+    ends_round: Tensor | None = None
 
     def cut(self, parts: int) -> list[Batch]:
         """At most ``parts`` parts, as even as can be, whose losses add up to that of the whole."""
@@ -37,9 +49,25 @@ class Batch:
         pieces = zip(*(t.chunk(parts, 1) for t in (self.inputs, self.targets, self.weights, self.ids)), strict=True)
         width = -(-self.ids.shape[1] // parts)  # as chunk has it
         return [
-            Batch(inputs, targets, weights, self.sizes, ids, self.keys, self.first + i * width)
+            replace(self, inputs=inputs, targets=targets, weights=weights, ids=ids, first=self.first + i * width)
             for i, (inputs, targets, weights, ids) in enumerate(pieces)
         ]
+
+    def list_passes(self, largest: int | None) -> list[tuple[float, Batch]]:
+        """Return passes of at most ``largest`` samples, each with its share of the batch.
+
+        Each pass is a batch of its own, also for BatchNorm. A step is the mean of their steps, weighted by the shares.
+        """
+        B = self.ids.shape[1]
+        if largest is None or B <= largest:
+            return [(1.0, self)]
+        count = -(-B // largest)
+        passes = []
+        for start, end in pairwise(B * i // count for i in range(count + 1)):
+            share = (end - start) / B
+            tensors = {name: getattr(self, name)[:, start:end] for name in ("inputs", "targets", "weights", "ids")}
+            passes.append((share, replace(self, **tensors, sizes=share * self.sizes, first=self.first + start)))
+        return passes
 
     def mean(self, losses_nB: Tensor) -> Tensor:
         """Weighted mean loss [n]: sum of w_i loss_i over the batch size."""

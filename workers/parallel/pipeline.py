@@ -150,7 +150,7 @@ class PipelineFleet(distributed.ShardedFleet):
         losses: list[Tensor] = []
         inputs, slots, count = [], None, self.engine.parts * self._size
         if schedule is not None:
-            batch = self.batch([row], *schedule)
+            batch = self.batch([row], schedule)
             if self.place == 0:
                 inputs = [filled(batch.inputs[0], count)]
             if len(self.stages) - 1 in self._blocks_of:
@@ -170,7 +170,7 @@ class PipelineFleet(distributed.ShardedFleet):
             parameter.grad = None
         return float(torch.stack(losses).sum().detach()) if losses else 0.0
 
-    def _mixed(self, matrix: sparse.csr_array, source: Tensor) -> Tensor:
+    def _mixed(self, matrix: sparse.csr_array, source: Tensor, own_floats: int = 0) -> Tensor:
         """The columns of the stages here; the others stay as they are."""
         parts = [c for s in self._own for c in self._columns(s, source)]
         mixed = torch.cat(parts, 1)

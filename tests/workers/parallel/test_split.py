@@ -154,7 +154,7 @@ def test_stages_are_the_whole_network(count, parts, threads, channels_last, dtyp
     options = dict(model="cnn", lengths=(13, 5, 20), batch_size=7, dtype=dtype, channels_last=channels_last)
     whole = small_fleet(**options, weights_Mn=weights_Mn)
     split = staged(whole, count, parts, threads)
-    rows, batch = whole.rows_RD[:1], whole.batch([0], *whole.schedule(torch.zeros(3, dtype=torch.int64)))
+    rows, batch = whole.rows_RD[:1], whole.batch([0], whole.schedule(torch.zeros(3, dtype=torch.int64)))
     for left, right in zip(whole._gradients(rows, batch)[1], split._gradients(rows, batch)[1], strict=True):
         torch.testing.assert_close(right, left, rtol=0, atol=tolerance)
     run_steps(whole, 4), run_steps(split, 4)
