@@ -56,7 +56,7 @@ def finished(finished_run):
 
 
 def test_no_flags_are_the_defaults():
-    remedies = {"batches": "proportional", "batch_norm": "shared"}
+    remedies = {"batches": "proportional", "batch_norm": "shared", "worker_weights": "samples"}
     assert parse(Config, [], "") == Config(**remedies)
     assert parse(PruningConfig, [], "") == PruningConfig(**remedies)
     assert Config().partition_kind == "dirichlet"

@@ -480,11 +480,3 @@ def test_the_cells_of_a_grid_use_the_same_ones():
 def test_no_default_depends_on_the_graph(flags):
     ring, *others = (vars(parse(Config, [*flags.split(), "--mode", mode], "")) for mode in ("ring", "all", "base"))
     assert all({**other, "mode": "ring"} == ring for other in others)
-
-
-@pytest.mark.parametrize(("flags", "expected"), [
-    ("", "samples"), ("--model mlp --protocol d2", "samples"), ("--dataset_name air", "samples"),
-    ("--model mlp --dp_noise 1", "equal"), ("--aggregation median", "equal"),
-])  # fmt: skip
-def test_workers_count_by_their_samples(flags, expected):
-    assert parse(Config, flags.split(), "").worker_weights == expected

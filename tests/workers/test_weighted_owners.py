@@ -22,9 +22,8 @@ TABLE = "--dataset_name table --owner_column site"
     (TABLE, "samples"), (f"{TABLE} --protocol diloco", "samples"), ("--dataset_name text --owner_column a", "samples"),
     ("--dataset_name imagefolder --partition natural", "samples"), (f"{TABLE} --worker_weights equal", "equal"),
     (f"{TABLE} --dp_noise 1", "equal"), (f"{TABLE} --protocol fedavg", "equal"),
-    (f"{TABLE} --protocol local", "equal"), (f"{TABLE} --aggregation median", "equal"), ("--dataset_name air", "equal"),
-    (f"{TABLE} --partition iid --model mlp", "equal"), ("--dataset_name table --model mlp", "equal"),
-    ("--dataset_name table", "samples"),
+    (f"{TABLE} --protocol local", "equal"), (f"{TABLE} --aggregation median", "equal"),
+    ("--dataset_name air", "samples"), ("--dataset_name table --model mlp", "samples"), ("", "samples"),
 ])  # fmt: skip
 def test_the_default(flags, weights):
     assert parse(Config, flags.split(), "").worker_weights == weights

@@ -89,7 +89,7 @@ class ProtocolFlags:
         help="for algorithms without a server: how much each worker's loss counts. 'equal' gives all workers "
         "the same weight. 'samples' weights a worker by its number of samples. It is the default, except with "
         "--dp_noise or a robust --aggregation",
-        choices=("equal", "samples"), when=(WITHOUT_SERVER, SEVERAL),
+        choices=("equal", "samples"), when=WITHOUT_SERVER,
     )
     server_momentum: float = flag(
         0.0, help="with --protocol fedavg or fedprox: momentum of the server's update (FedAvgM, Hsu et al. 2019)",
