@@ -3,7 +3,7 @@
 From the same start and batches, it gives the numbers of this command (tests/project/test_plain_pytorch.py):
 
     python main_pruned.py --model mlp --epochs 10 --scheduler constant --pruning_algorithm delete --selection top \
-        --score_formula published --batches equal
+        --score_formula published --batches equal --worker_weights equal
 
 Legend: N workers, P parameters, n samples. Row k of X [N, P] is the model of worker k.
 """

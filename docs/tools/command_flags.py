@@ -16,6 +16,7 @@ from unittest import mock
 from decentralized.commands import COMMANDS
 from decentralized.utils.args import Config
 from decentralized.utils.config import parser as config_parser
+from decentralized.utils.config.defaults import choose_defaults
 from decentralized.utils.config.fields import declared
 from decentralized.utils.registry import also_taken
 from docs.tools.markdown_text import format_line, quote
@@ -102,13 +103,20 @@ def read_flags(command: Command) -> list[Flag]:
     return flags
 
 
+@cache
+def find_plain_defaults(config_class: type[Config]) -> dict[str, Any]:
+    """Return the defaults that follow from others, as a command without flags has them."""
+    return choose_defaults(config_class, {})
+
+
 def read_field(config_class: type[Config], actions: Sequence[argparse.Action]) -> Flag:
     """Return a flag that is a field of a configuration."""
     name = actions[0].dest
     field = config_class.__dataclass_fields__[name]
     meaning = field.metadata["help"].replace("%%", "%")
-    default = format_value(field.default)
-    if field.default in (None, ()):
+    value = find_plain_defaults(config_class).get(name, field.default)
+    default = format_value(value)
+    if value in (None, ()):
         meaning, default_in_words = split_default(meaning)
         default = default_in_words or default
     choices = field.metadata["choices"]

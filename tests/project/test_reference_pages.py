@@ -19,7 +19,8 @@ from decentralized.api.run_object import Run
 from decentralized.commands import COMMANDS
 from decentralized.utils import registry
 from decentralized.utils.args import Config
-from docs.tools.command_flags import Command, read_flags
+from decentralized.utils.config.parser import parse
+from docs.tools.command_flags import Command, read_flags, read_train_flags
 from docs.tools.command_pages import describe_conditions, format_flags
 from docs.tools.markdown_text import format_table, format_text
 from docs.tools.python_pages import BUILDING_BLOCKS
@@ -163,3 +164,9 @@ def test_the_pages_are_the_same_on_another_machine(pages):
     process = subprocess.run(words, cwd=ROOT, env=environment, capture_output=True, text=True)
     assert process.returncode == 0, process.stderr
     assert json.loads(process.stdout) == pages
+
+
+def test_the_default_of_a_flag_is_that_of_a_command_without_flags():
+    flags, config = read_train_flags(), parse(Config, [], "")
+    for name in ("batches", "batch_norm", "worker_weights", "model"):
+        assert flags[name].default == f"`{getattr(config, name)}`"
