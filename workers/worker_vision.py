@@ -38,6 +38,7 @@ from decentralized.utils.process.devices import send
 from decentralized.utils.process.progress import Progress, ignored
 from decentralized.workers.engines.batch_widths import choose_widths
 from decentralized.workers.engines.engine import Engine
+from decentralized.workers.engines.shared_statistics import ServerRounds
 from decentralized.workers.engines.step_batch import Batch, Gradients, Schedule, added
 from decentralized.workers.engines.step_graph import GRAPH_ERRORS, StepGraph
 from decentralized.workers.evaluation import evaluate_rows
@@ -59,7 +60,7 @@ class Fleet:
     much of a sample local steps may show (default: all of it; :mod:`workers.private_step`). ``step_weights_N``: the
     weight of each worker's loss, where Adam must not cancel it (:func:`workers.optimizers.weigh_step`).
     ``worker_weights_N``: the same for any optimizer, by which workers count in shared statistics (default: 1).
-    ``round_steps_N``: each worker's local steps in a round, if a server averages these statistics.
+    ``server_rounds``: given if a server averages these statistics.
     """
 
     def __init__(
@@ -76,11 +77,11 @@ class Fleet:
         privacy: Privacy | None = None,
         step_weights_N: Sequence[float] = (),
         worker_weights_N: Sequence[float] = (),
-        round_steps_N: Tensor | None = None,
+        server_rounds: ServerRounds | None = None,
     ):
         self.engine, self.layout = engine, engine.layout
         self.privacy, self.step_weights_N = privacy, step_weights_N
-        self.round_steps_N = round_steps_N
+        self.server_rounds = server_rounds
         self.samples, self.batches = samples, batches
         self.optimizer, self.seed = optimizer, seed
         self.device, self.dtype = initial_ND.device, initial_ND.dtype
@@ -314,8 +315,10 @@ class Fleet:
         batch = Batch(inputs, targets_nB, weights_nB, send(sizes_n.to(self.dtype), self.device), ids_nB, keys_n)
         if self.engine.sharing is not None:
             batch.worker_weights = send(self._worker_weights_N[workers_n], self.device)
-            if self.round_steps_N is not None:
-                batch.ends_round = send(((steps_N + 1) % self.round_steps_N == 0)[workers_n], self.device)
+            if self.server_rounds is not None:
+                is_last_N, is_corrected_N = self.server_rounds.locate(steps_N)
+                batch.ends_round = send(is_last_N[workers_n], self.device)
+                batch.is_corrected = send(is_corrected_N[workers_n], self.device)
         return batch
 
     def batch_width(self, sizes_n: Tensor) -> int:

@@ -337,7 +337,7 @@ def test_under_a_server_a_round_keeps_its_correction_and_ends_with_the_mixture()
         return fleet.rows_RD[k, P + places_U[:-1]].view(2, 3, -1).clone()
 
     common_3K, own_3K = read_means()
-    steps = int(fleet.round_steps_N[k])
+    steps = int(fleet.server_rounds.steps_N[k])
     for step in range(steps - 1):
         fleet.step(torch.full((3,), 2 * steps + step), lr=0.1, workers=[k])
     later_common_3K, later_own_3K = read_means()
@@ -349,6 +349,16 @@ def test_under_a_server_a_round_keeps_its_correction_and_ends_with_the_mixture()
     torch.testing.assert_close(sent_3K[:2], last_own_3K[:2] + torch.outer(
         torch.tensor([0.0, 1.0]).double(), (own_3K[0] - common_3K[0]).square()
     ))  # fmt: skip
+
+
+def test_a_server_corrects_only_the_second_half_of_its_rounds():
+    def train_parameters(kind):
+        job = make_job(protocol="fedavg", batches="equal", epochs=4, batch_size=4, batch_norm=kind, num_workers=2)
+        fleet = job.make_fleet()
+        return [fleet.rows_RD[0, : fleet.layout.P].clone() for _ in load_protocol(job.config).run(fleet, job)]
+
+    pairs = zip(train_parameters("shared"), train_parameters("local"), strict=True)
+    assert [torch.allclose(*pair) for pair in pairs] == [True, True, False, False]
 
 
 @pytest.mark.slow

@@ -33,7 +33,7 @@ from decentralized.utils.random import derive_seed
 from decentralized.utils.registry import SERVERS, find_built_in
 from decentralized.utils.scheduler import learning_rate
 from decentralized.workers.engines.engine import Engine
-from decentralized.workers.engines.shared_statistics import BACKWARD_SHARE
+from decentralized.workers.engines.shared_statistics import BACKWARD_SHARE, ServerRounds
 from decentralized.workers.optimizers import Adam, Optimizer
 from decentralized.workers.parallel import distributed
 from decentralized.workers.parallel.stages import Stage, StagedFleet, in_time
@@ -206,6 +206,15 @@ class Job:
             steps_N = (length * steps_N).round(decimals=6).clamp(min=1)  # an error of rounding must not add a step
         return steps_N.ceil().long()
 
+    @property
+    def server_rounds(self) -> ServerRounds | None:
+        """Return the rounds of a server that averages; None without one. Added epochs do not change earlier rounds."""
+        config = self.config
+        if find_built_in(config.protocol) not in SERVERS:
+            return None
+        first_epochs = config.restarts[0] if config.restarts else config.epochs
+        return ServerRounds(self.count_local_steps(), first_epochs / config.local_epochs)
+
     def learning_rate(self, r: int, total_rounds: int) -> float:
         """The schedule at round r, a pure function."""
         c = self.config
@@ -290,7 +299,7 @@ class Job:
             privacy=self.privacy,
             step_weights_N=self.step_weights_N,
             worker_weights_N=self.worker_weights_N,
-            round_steps_N=self.count_local_steps() if find_built_in(self.config.protocol) in SERVERS else None,
+            server_rounds=self.server_rounds,
         )
         if self.byzantine is not None:
             fleet.uncounted = frozenset(self.byzantine.workers)

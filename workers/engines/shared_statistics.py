@@ -20,6 +20,8 @@ That is the gradient of a linear term in the input's mean, which is added to the
 A server averages only after many steps, in which a running mean would forget the other workers. So the common
 statistics, in the place of the gossiped ones, move along with the worker's own during a round. The correction then
 stays about as it was. After its last step a worker sends its term of their mixture, as FedAvg sends running statistics.
+Only the second half of the rounds is corrected. Before that, the workers' statistics differ mostly because their models
+drift apart in a round, and correcting that cost 3 to 8 points on skewed CIFAR-10.
 
 If a step calls a layer several times, the batch's statistics are the mean over the calls. If it skips a layer, they are
 the gossiped ones, so that a correction fades while it is not measured.
@@ -27,8 +29,8 @@ the gossiped ones, so that a correction fades while it is not measured.
 All of this state lies in the worker's row, so checkpoints, replays and adjoints carry it. A step maps the row's
 statistics to new ones by differentiable operations, and ``cascade`` differentiates that map.
 
-Legend: n workers of a chunk, K channels of all layers, S floats of a row behind its parameters, U those that a step
-updates, B batch, C outputs.
+Legend: N workers, n workers of a chunk, K channels of all layers, S floats of a row behind its parameters, U those
+that a step updates, B batch, C outputs.
 """
 
 from __future__ import annotations
@@ -62,6 +64,17 @@ class SharedStep(NamedTuple):
     gradients: Sequence[Tensor]
     loss_n: Tensor
     updated_nU: Tensor
+
+
+class ServerRounds(NamedTuple):
+    """Hold each worker's local steps in a round [N], and the number of rounds in which a worker expects to train."""
+
+    steps_N: Tensor
+    count: float
+
+    def locate(self, step_N: Tensor) -> tuple[Tensor, Tensor]:
+        """Return whether each worker's step is the last one of a round [N], and whether it is corrected [N]."""
+        return (step_N + 1) % self.steps_N == 0, step_N // self.steps_N >= self.count / 2
 
 
 class SharedStatistics:
@@ -112,6 +125,8 @@ class SharedStatistics:
 
         # 1. The corrections.
         fade_n1 = ((steps_n1 - FIRST_STEP) / (LAST_STEP - FIRST_STEP)).clamp(0, 1)
+        if batch.is_corrected is not None:
+            fade_n1 = fade_n1 * batch.is_corrected[:, None]
         deviation_nK, own_deviation_nK = (means_n23K[:, :, 1] + eps_K).sqrt().unbind(1)
         d_nK, _, push_nK = ((own_n3K - gossiped_n3K) / deviation_nK[:, None]).unbind(1)
         r_nK = 1 + fade_n1 * ((own_deviation_nK / deviation_nK).clamp(1 / LARGEST, LARGEST) - 1)

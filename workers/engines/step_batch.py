@@ -29,8 +29,9 @@ class Batch:
     """What one chunk trains on at one step: inputs [n, B, ...], targets [n, B, ...], weights [n, B]
     (0 on padding and on samples that are switched off), sizes [n] (samples, whatever their weight), ids [n, B].
     ``keys``: hashes [n] of (seed, worker, step), where the step draws random numbers. ``first``: where a part begins
-    in its batch. ``worker_weights`` [n]: of the workers' losses, where statistics are shared. ``ends_round`` [n]:
-    whether this is a worker's last step before a server averages these statistics."""
+    in its batch. ``worker_weights`` [n]: of the workers' losses, where statistics are shared. If a server averages
+    them, ``ends_round`` [n] says whether this is a worker's last step before that, and ``is_corrected`` [n] whether
+    the step applies them."""
 
     inputs: Tensor
     targets: Tensor
@@ -41,6 +42,7 @@ class Batch:
     first: int = 0
     worker_weights: Tensor | None = None
     ends_round: Tensor | None = None
+    is_corrected: Tensor | None = None
 
     def cut(self, parts: int) -> list[Batch]:
         """At most ``parts`` parts, as even as can be, whose losses add up to that of the whole."""

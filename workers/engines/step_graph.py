@@ -168,6 +168,7 @@ class FixedBatch:
             keys=None if whole.keys is None else whole.keys[part],
             worker_weights=None if whole.worker_weights is None else whole.worker_weights[part],
             ends_round=None if whole.ends_round is None else whole.ends_round[part],
+            is_corrected=None if whole.is_corrected is None else whole.is_corrected[part],
         )
 
 
