@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import replace
 
 from decentralized.data.columns.cell_counts import FEW, CellCounts
@@ -27,6 +27,10 @@ EMPTY = "almost empty"
 OF_TYPES = {NESTED: "lists or objects", BINARY: "files", ANNOTATION: "about the labelling"}
 
 PERSONS = "patient subject person participant customer client user member employee student case pat animal speaker"
+COUNTED = re.compile(  # unlike patients and subjects, these are often counted
+    "(child|passenger|guest|customer|client|member|employee|student|pupil|resident|applicant|borrower)"
+    "( (no|nr|num|number))?"
+)
 THINGS = "order record row serial sample account ticket invoice policy transaction"
 NUMBER_WORDS = {"no", "nr", "nbr", "num", "number", "nummer", "code", "key", "#"}
 ID_WORDS = {"id", "uuid", "guid", "mrn", "ssn", "identifier", "phone", "telephone"}
@@ -259,6 +263,8 @@ def find_identifier(name: str, kind: str, counts: CellCounts) -> str:
     """Return why a column only says which row or person it is; '' where it says more."""
     are_named = counts.few is not None and not any(map(str.isdigit, "".join(counts.few)))  # species, school subjects
     is_person = names_person(name) and counts.distinct > FEWEST_PERSONS and not are_named
+    if is_person and counts.few is not None and counts_persons(name, counts.few):
+        return ""
     if kind == "category":
         return IDENTIFIER if 2 * counts.differing > counts.rows or is_person else ""
     if kind != "number" or counts.fractions or counts.amounts.doubts or counts.amounts.unit:
@@ -279,6 +285,17 @@ def names_person(name: str) -> bool:
     stem = re.sub(r"(en)?(id|nr|nummer)$", "", first)
     is_person = first in PERSONS.split() or stem in PERSONS.split() or first in ("pid", "subjid", "usubjid")
     return is_person and set(others) <= ID_WORDS | NUMBER_WORDS | {"name"} and (first != "case" or bool(others))
+
+
+def counts_persons(name: str, cells: Collection[str]) -> bool:
+    """Return whether distinct cells say how many persons there are, as 0 to 6 do under the name passenger."""
+    return COUNTED.fullmatch(" ".join(split_words(name))) is not None and are_small_numbers(cells)
+
+
+def are_small_numbers(cells: Collection[str]) -> bool:
+    """Return whether all cells are small whole numbers."""
+    numbers = (cell.removesuffix(".0") for cell in cells)
+    return all(number.isdecimal() and len(number) <= 2 and int(number) <= FEW for number in numbers)
 
 
 def is_identifier_name(name: str) -> bool:

@@ -1,7 +1,7 @@
 """Tell from a column's header, or from the spelling of its cells, whether it names persons.
 
-The lists hold common words of widespread languages, without accents. They need not be complete, because persons.py also
-recognizes persons by their rows.
+The lists hold common words of widespread languages, without accents. Persons under another header, and with rare
+names, need --group_column.
 """
 
 from __future__ import annotations
@@ -11,7 +11,13 @@ import unicodedata
 from collections.abc import Callable, Sequence
 
 from decentralized.data.columns.cell_counts import FEW
-from decentralized.data.columns.guesses import FEWEST_PERSONS, split_words
+from decentralized.data.columns.guesses import (
+    FEWEST_PERSONS,
+    are_small_numbers,
+    counts_persons,
+    names_person,
+    split_words,
+)
 
 
 def fold_text(text: str) -> str:
@@ -59,23 +65,29 @@ CONTACT = match_any(
 )
 ANYBODY = f"(?:{PERSON}|{MAYBE_PERSON}|{STAFF})(?:en|n|s)?"
 NAME_HEADER = re.compile(rf".*{OWN_NAME}(?<!fname)(?<!lname)\d?|{OWN_NAME}.*|.*{ANYBODY}{NAME}|{NAME}{OF}?{ANYBODY}")
-NUMBER_HEADER = re.compile(rf"{ANYBODY}(?<!en)(?<!s){NUMBER}+|{ANYBODY}(?:id|nr|nummer)|{NUMBER}{OF}?{ANYBODY}(?<!s)")
-CONTACT_HEADER = re.compile(rf"(?:{ANYBODY}|{NUMBER}{OF}?)?{CONTACT}{NUMBER}?")
-ABOVE_NUMBERS = re.compile("|".join([PERSON, MAYBE_PERSON, CONTACT_HEADER.pattern, NUMBER_HEADER.pattern]))
+ID = match_any("id uuid guid identifier")
+BEFORE_ID = match_any("individual author reviewer driver visitor buyer")  # alone, these head categories too
+NUMBER_HEADER = re.compile(
+    rf"{ANYBODY}(?<!en)(?<!s){NUMBER}+|{ANYBODY}(?:nr|nummer)|{NUMBER}(?!of){OF}?{ANYBODY}(?<!s)"
+    rf"|.*(?:{ANYBODY}|{BEFORE_ID})(?:study|unique|anon)?{ID}(?:hash|\d)?|{ID}of{ANYBODY}|(?:pt|pat){ID}"
+)
+COUNT_HEADER = re.compile(rf"(?:n|no|nr|nbr|num|number|#){ANYBODY}|{ANYBODY}n")
+CONTACT_HEADER = re.compile(rf"(?:{ANYBODY}|{NUMBER}{OF}?)?{CONTACT}{NUMBER}?|.*(?:mrn|ssn)")
+ABOVE_NUMBERS = re.compile("|".join([PERSON, MAYBE_PERSON, ID, CONTACT_HEADER.pattern, NUMBER_HEADER.pattern]))
 AGE_HEADER = re.compile(
     match_any("age alter edad eta idade leeftijd wiek возраст 年龄 年齢 나이 dob .*birth(?:date|day|year)? geburts.*")
 )
 DIGIT = re.compile(r"\d")
-# What a header with one of these words holds is no person, however often it repeats.
+# These things are often named after persons, or have capitals or codes as persons do.
 ORDINARY_WORDS = frozenset(
     fold_text(
-        "type typ tipo kind category kategorie categorie categoria class group status level grade city town village "
-        "stadt ort wohnort ville ciudad citta cidade country land pays pais state province county region district "
-        "neighborhood neighbourhood location zip zipcode postal postcode plz site center centre hospital clinic klinik "
-        "krankenhaus hopital ward station department abteilung school schule store shop branch filiale company firma "
-        "brand marke manufacturer make model modell product produkt produit producto item artikel drug medication "
-        "medikament treatment diagnosis diagnose diagnostic disease icd icd9 icd10 procedure job occupation profession "
-        "beruf species breed variety team airport year jahr month week day visit trial question"
+        "type typ tipo category kategorie categorie categoria class group status level city town village stadt ort "
+        "wohnort ville ciudad citta cidade country land pays pais state province county region district neighborhood "
+        "neighbourhood location zip zipcode postal postcode plz site center centre hospital clinic klinik krankenhaus "
+        "hopital ward station department school schule store shop branch filiale company firma brand marke "
+        "manufacturer make model modell product produkt produit producto item artikel drug medication medikament "
+        "treatment diagnosis diagnose diagnostic disease icd icd9 icd10 procedure job occupation species breed variety "
+        "team airport month"
     ).split()
 )
 
@@ -95,13 +107,23 @@ def is_staff_header(name: str) -> bool:
     return re.search(STAFF, join_header(name)) is not None
 
 
+def is_name_header(name: str) -> bool:
+    """Return whether a header is only a word for name."""
+    return re.fullmatch(NAME, join_header(name)) is not None
+
+
+def is_id_header(name: str) -> bool:
+    """Return whether a header is only a word for id. One such as machine_id says what it numbers."""
+    return re.fullmatch(ID, join_header(name)) is not None
+
+
 def is_age_header(name: str) -> bool:
     """Return whether a header is that of an age or a date of birth."""
     return AGE_HEADER.fullmatch(join_header(name)) is not None
 
 
 def may_be_personal_header(name: str) -> bool:
-    """Return whether :func:`is_headed_as_person` may hold for a column of numbers with this header."""
+    """Return whether numbers under this header may be persons."""
     return ABOVE_NUMBERS.fullmatch(join_header(name)) is not None
 
 
@@ -112,13 +134,16 @@ def is_headed_as_person(name: str, cells: Sequence[str], is_text: bool) -> bool:
         return True
     if len(cells) <= FEWEST_PERSONS:  # so few values say whether somebody is a patient, or has a telephone
         return False
+    if counts_persons(name, cells) or (COUNT_HEADER.fullmatch(header) and are_small_numbers(cells)):
+        return False
     if re.fullmatch(MAYBE_PERSON, header):
         return are_mostly(DIGIT.search, cells) or len(cells) > FEW
     if CONTACT_HEADER.fullmatch(header):
         return are_mostly(DIGIT.search, cells) and (is_text or are_mostly(re.compile(r"\d{4}").search, cells))
-    if re.fullmatch(f"{NAME}|{STAFF}", header):
+    if re.fullmatch(STAFF, header):
         return is_text
-    return bool(re.fullmatch(PERSON, header) or NUMBER_HEADER.fullmatch(header))
+    is_numbered = names_person(name) and are_mostly(DIGIT.search, cells)
+    return bool(is_numbered or re.fullmatch(PERSON, header) or NUMBER_HEADER.fullmatch(header))
 
 
 # ---- cells -------------------------------------------------------------------------------------------------------
@@ -186,6 +211,8 @@ def is_spelled_as_person(name: str, cells: Sequence[str]) -> bool:
         return are_mostly(lambda cell: is_shaped_like_name(cell) and has_common_name(fold_text(cell)), cells)
     if are_mostly(NUMBERED_PERSON.fullmatch, texts) or are_mostly(EAST_ASIAN_NAME.fullmatch, texts):
         return True
+    if is_name_header(name) and are_shaped_like_names(cells):  # fewer common names suffice, but not one Bloody Mary
+        return sum(map(has_common_name, texts)) > max(1, len(texts) / 10)
     return are_mostly(has_common_name, texts, share=0.25)
 
 
@@ -202,6 +229,18 @@ def is_shaped_like_name(cell: str) -> bool:
     return 2 <= len(words) <= 4 and words[0][0].isupper() and words[-1][0].isupper() and not has_digits
 
 
-def may_be_persons(cells: Sequence[str]) -> bool:
-    """Return whether distinct cells have the form of full names, or of codes such as P017."""
-    return are_mostly(lambda cell: is_shaped_like_name(cell) or CODE.fullmatch(cell), cells, share=0.8)
+def are_shaped_like_names(cells: Sequence[str]) -> bool:
+    """Return whether nearly all distinct cells have the form of full names."""
+    return are_mostly(is_shaped_like_name, cells, share=0.8)
+
+
+def may_be_persons(name: str, cells: Sequence[str]) -> bool:
+    """Return whether categories leave it open if they are persons: they are called a name or an id, or have the form
+    of full names or of codes such as P017."""
+    if is_name_header(name):
+        return True
+    if is_ordinary_header(name) or len(cells) <= FEWEST_PERSONS:
+        return False
+    is_called_id = not {"id", "name"}.isdisjoint(split_words(name))
+    has_codes = len(cells) > FEW and are_mostly(CODE.fullmatch, cells, share=0.8)
+    return is_called_id or has_codes or are_shaped_like_names(cells)

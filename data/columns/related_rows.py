@@ -60,10 +60,9 @@ def relate_rows(
     by_name = {column.name: column for column in columns}
     digest_R, content_R = (digests[kept_R] for digests in digest_rows(tables, columns, content))
 
-    # 1. Find the copies, and then the persons. Copies would make the rows of any value look alike.
+    # 1. Find the copies, and then the persons. Copies would make a row number look like a person who returns.
     copy_R = number_copies(content_R, (values_R[kept_R] for values_R in content.describing.values()))
-    random_order_R = np.argsort(digest_R)
-    original_k = random_order_R[~pd.Series(copy_R[random_order_R]).duplicated().to_numpy()]
+    _, original_k = np.unique(copy_R, return_index=True)
     persons = find_persons(tables, content.columns, content.values, kept_R[original_k])
 
     # 2. Read whom each row is about.

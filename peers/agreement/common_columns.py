@@ -21,7 +21,8 @@ from decentralized.data.columns.description import FEATURES, LABELS, LEFT_OUT, C
 from decentralized.data.columns.encoding import Values
 from decentralized.data.columns.leaks import LabelMatch
 from decentralized.data.columns.misleading_values import is_constant
-from decentralized.data.columns.persons import PERSON
+from decentralized.data.columns.person_words import may_be_persons
+from decentralized.data.columns.persons import PERSON, list_cells
 from decentralized.data.columns.quantiles import search_scale
 from decentralized.data.columns.row_parts import leave_out_label_copies
 from decentralized.data.columns.row_sources import join_arrays
@@ -58,11 +59,12 @@ class Heading:
 @dataclass(frozen=True)
 class Headings:
     """List the columns of an owner that may become features, and name its label. ``label_copies``: the plain names
-    of the columns that match its labels one to one."""
+    of the columns that match its labels one to one. ``unsure``: those of the categories that may be persons."""
 
     label: str
     columns: list[Heading]
     label_copies: list[str] | None = None
+    unsure: list[str] | None = None
 
 
 @dataclass(frozen=True)
@@ -85,6 +87,7 @@ def agree_on_columns(parts: Sequence[OwnSamples], pool: Pool) -> list[Arrays]:
     common_notes = [note for of_owners in headings_by_column for note in say_lost_column(of_owners, pool)]
 
     features = [column for column in columns if column.kind in FEATURES]
+    check_no_persons(features, headings)
     values, notes = zip(*(read_own_values(table, features) for table in tables), strict=True)
     fitted, slips = fit_features(features, tables, values, pool)
     columns = [fitted.get(column.name, column) for column in columns]
@@ -112,6 +115,17 @@ def match_labels_jointly(
 
     names = [column.name for column in columns if column.kind in FEATURES and plain_name(column.name) in suspects]
     return dict(zip(names, count_jointly(map(add_matches, names), pool), strict=True))
+
+
+def check_no_persons(features: Sequence[Column], headings: Mapping[int, Headings]) -> None:
+    """Raise Disagreement before any owner sends the values of a column that may name persons."""
+    unsure = {name for one in headings.values() for name in one.unsure or ()}
+    names = [column.name for column in features if plain_name(column.name) in unsure]
+    if names:
+        raise Disagreement(
+            f"{show_text(listed(names, most=5))} may name persons, so no values were sent: {NEW_TEAM} --group_column "
+            "or --ignore_columns if so, and otherwise with --category_columns."
+        )
 
 
 def group_headings(headings: Mapping[int, Headings]) -> list[dict[int, Heading]]:
@@ -160,7 +174,13 @@ def list_headings(table: OwnTable) -> Headings:
         Heading(one.name, one.remark if one.kind == LEFT_OUT else one.kind, one.mark, one.unit, one.order,
                 None if one.absent is None else list(one.absent), one.has_multipliers, one.is_past)
         for one in named
-    ], label_copies)  # fmt: skip
+    ], label_copies, list_unsure(table))  # fmt: skip
+
+
+def list_unsure(table: OwnTable) -> list[str]:
+    """Return the plain names of the guessed categories that may be persons."""
+    guessed = [one for one in table.columns if one.kind == "category" and plain_name(one.name) not in table.stated]
+    return [plain_name(one.name) for one in guessed if may_be_persons(one.name, list_cells(table.tables, one))]
 
 
 def agree_on_kind(headings: Mapping[int, Heading], pool: Pool) -> Column:

@@ -20,7 +20,7 @@ def count_divided(given, unit_k):
 
 
 def test_a_frame_loses_its_names_and_the_copy_of_its_label():
-    frames = collect_frames(make_visits("Name").assign(later=lambda rows: rows.outcome == 1))
+    frames = collect_frames(make_visits("Surname").assign(later=lambda rows: rows.outcome == 1))
     frames.register()
     given = frames.describe(ReadOptions())
     assert [column["name"] for column in given.arrays.reading["columns"]] == list("abcd")

@@ -4,7 +4,8 @@ import numpy as np
 import pandas as pd
 import pytest
 
-from tests.data.columns.test_persons import UNKNOWN_NAMES
+from decentralized.peers.exchange.pools import Disagreement, LocalPool
+from tests.data.columns.test_persons import DRINKS, UNKNOWN_NAMES
 from tests.peers.teams import SmallTeam, make_patients
 
 pytestmark = [
@@ -14,7 +15,7 @@ pytestmark = [
 FLAGS = "--model mlp --epochs 1"
 
 
-def make_visits(k, names, header="x7"):
+def make_visits(k, names, header="name"):
     """Return eight visits of each of these patients."""
     patients = make_patients(k, len(names)).assign(**{header: names})
     visits = patients.loc[patients.index.repeat(8)].reset_index(drop=True)
@@ -42,12 +43,25 @@ def test_no_message_and_no_model_has_a_name_even_if_only_one_owner_recognizes_th
 
 
 def test_a_declared_column_of_names_stays(tmp_path):
-    tables = [make_visits(k, UNKNOWN_NAMES[k:12:2], header="name") for k in range(2)]
+    tables = [make_visits(k, UNKNOWN_NAMES[k:12:2]) for k in range(2)]
     assert "name" in list_inputs(agree(tmp_path, tables, "--category_columns name"))
 
 
+@pytest.mark.parametrize(("header", "names"), [("mom", UNKNOWN_NAMES[:6]), ("study_id", list(range(6)))])
+def test_all_stop_before_values_are_sent_if_one_owner_is_unsure(tmp_path, monkeypatch, header, names):
+    shared = []
+    monkeypatch.setattr(LocalPool, "share", lambda _, records: shared.extend(records) or dict(enumerate(records)))
+    with pytest.raises(Disagreement, match=f"{header} may name persons"):
+        agree(tmp_path, [make_visits(0, names, header), make_visits(1, names[:3], header)])
+    assert "ward" in repr(shared) and "east" not in repr(shared)
+
+
+def test_a_header_that_names_things_stops_no_team(tmp_path):
+    assert "product" in list_inputs(agree(tmp_path, [make_visits(k, DRINKS, header="product") for k in range(2)]))
+
+
 def test_a_category_of_one_person_is_not_sent_and_one_of_several_is(tmp_path):
-    tables = [make_visits(k, UNKNOWN_NAMES[k:20:2], header="name") for k in range(2)]
+    tables = [make_visits(k, UNKNOWN_NAMES[k:20:2]) for k in range(2)]
     for table in tables:
         table["contact"] = np.where(table.index < 8, table.name + " junior", table.ward)
     columns = {column["name"]: column for column in agree(tmp_path, tables).dataset.reading["columns"]}

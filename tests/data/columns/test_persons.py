@@ -38,8 +38,9 @@ def count_divided(data, unit_R):
 
 
 @pytest.mark.parametrize("name", [
-    "name", "Patient Name", "Nachname", "Patientenname", "prénom", "nom du patient", "Apellidos", "nazwisko", "ФИО",
-    "姓名", "이름", "doctor", "speaker", "id_paciente", "Kundennummer", "Versicherten-Nr.", "患者编号",
+    "Patient Name", "Nachname", "Patientenname", "prénom", "nom du patient", "Apellidos", "nazwisko", "ФИО",
+    "姓名", "성명", "doctor", "speaker", "id_paciente", "Kundennummer", "Versicherten-Nr.", "患者编号",
+    "unique_patient_id", "PatientGUID", "pt_id", "driver_id",
 ])  # fmt: skip
 def test_a_header_says_that_words_are_persons(name):
     assert is_headed_as_person(name, SYLLABLES[:8], is_text=True)
@@ -48,7 +49,7 @@ def test_a_header_says_that_words_are_persons(name):
 @pytest.mark.parametrize(("name", "cells"), [
     ("drug_name", SYLLABLES), ("Modellname", SYLLABLES), ("subject", SYLLABLES[:8]), ("patient_type", SYLLABLES),
     ("telephone", ["yes", "none"]), ("phone", ["Pixel", "Galaxy", "Nokia", "Moto", "Xperia"]),
-    ("patient", ["in", "out"]),
+    ("patient", ["in", "out"]), ("name", SYLLABLES), ("patient_group_id", SYLLABLES),
     *((name, list("0123456789")) for name in ("patients", "n_patients", "num_customers", "nombre", "doctor", "phone")),
 ])  # fmt: skip
 def test_other_headers_do_not(name, cells):
@@ -77,19 +78,18 @@ def test_other_cells_are_not(name, cells):
 
 
 @pytest.mark.fast_cases(3)
-@pytest.mark.parametrize(("name", "ids", "noise"), [
-    ("x7", UNKNOWN_NAMES, 0.1),
-    ("patient_id", range(1000, 1060), 9),
-    ("x7", [f"{one}@mail.org" for one in SYLLABLES], 9),
-    ("x7", [f"+4917012345{k:02}" for k in range(60)], 9),
-    ("USUBJID", [f"P{k}" for k in range(60)], 9),
-    ("payment_id", range(100, 6100, 100), 9),
-    ("kennung", range(60), 0.1),
-    ("kennung", np.sort(np.random.default_rng(2).choice(10**6, 60, replace=False)), 0.1),
-    ("kennung", [*range(1, 51), *range(9001, 9011)], 0.1),
-], ids=["rows", "header", "mail", "phone", "code", "id", "counted", "drawn", "two sites"])  # fmt: skip
-def test_a_person_is_no_input_and_on_one_side(tmp_path, name, ids, noise):
-    visits = make_visits(name, ids, noise).assign(admitted=WHO + 0.5, income=WHO * 7919 % 1009)
+@pytest.mark.parametrize(("name", "ids"), [
+    ("name", [f"{given} {one}ulo" for given in ("Anna", "Omar") for one in SYLLABLES[:30]]),
+    ("patient_id", range(1000, 1060)),
+    ("id", range(60)),
+    ("x7", [f"{one}@mail.org" for one in SYLLABLES]),
+    ("x7", [f"+4917012345{k:02}" for k in range(60)]),
+    ("USUBJID", [f"P{k}" for k in range(60)]),
+    ("case_no", range(60)),
+    ("passenger", range(100, 160)),
+], ids=["names", "header", "id", "mail", "phone", "code", "case", "no count"])  # fmt: skip
+def test_a_person_is_no_input_and_on_one_side(tmp_path, name, ids):
+    visits = make_visits(name, ids).assign(admitted=WHO + 0.5, income=WHO * 7919 % 1009)
     data = read(tmp_path, visits)
     assert [one["name"] for one in data.reading["columns"]] == [*"abcd", "admitted", "income"]
     assert count_divided(data, WHO) == 0 and has_note(data, f"rows with the same {name} stay on one side")
@@ -97,8 +97,8 @@ def test_a_person_is_no_input_and_on_one_side(tmp_path, name, ids, noise):
 
 
 def test_all_names_of_a_person_are_left_out_and_what_describes_one_stays(tmp_path):
-    visits = make_visits("x7").assign(
-        Vorname=np.array(SYLLABLES)[WHO % 9], x8=np.array(SYLLABLES)[WHO], x9=np.array(SYLLABLES)[WHO % 25],
+    visits = make_visits("id", range(60)).assign(
+        Vorname=np.array(SYLLABLES)[WHO % 9], patient=np.array(SYLLABLES)[WHO], x9=np.array(SYLLABLES)[WHO % 25],
         x10=150 + WHO * 7 % 41, doctor=np.resize(SYLLABLES[:7], 300),
     )  # fmt: skip
     data = read(tmp_path, visits)
@@ -107,19 +107,19 @@ def test_all_names_of_a_person_are_left_out_and_what_describes_one_stays(tmp_pat
 
 
 def test_flags_and_further_constant_columns_do_not_move_the_persons(tmp_path):
-    visits = make_visits("x7")
+    visits = make_visits("patient")
     data = read(tmp_path, visits)
     (tmp_path / "columns.txt").write_bytes(format_file(data.description))
-    choices = {"group_column": "x7"}, {"ignore_columns": ("x7", "a", "b", "c")}, {"columns": tmp_path / "columns.txt"}
+    choices = {"group_column": "patient"}, {"ignore_columns": ("patient", "a")}, {"columns": tmp_path / "columns.txt"}
     for flags in choices:
         assert list_parts(read(tmp_path, visits, **flags)) == list_parts(data)
     assert list_parts(read(tmp_path, visits.assign(**dict.fromkeys("efghijklm", 1)))) == list_parts(data)
 
 
 def test_a_declared_column_is_an_ordinary_category(tmp_path):
-    data = read(tmp_path, make_visits("name"), category_columns=("name",))
-    assert get_kinds(data)["name"] == "category" and data.group_n is None
-    assert has_note(data, "test rows have the same name as a training row")
+    data = read(tmp_path, make_visits("patient"), category_columns=("patient",))
+    assert get_kinds(data)["patient"] == "category" and data.group_n is None
+    assert has_note(data, "test rows have the same patient as a training row")
 
 
 def test_a_given_test_set_stays_and_only_the_validation_set_is_drawn_by_person(tmp_path):
@@ -139,34 +139,34 @@ def test_a_few_second_visits_stay_with_the_first_and_hardly_move_other_rows(tmp_
 
 @pytest.mark.parametrize("flags", [{"owner_column": "device"}, {"label_column": "device"}])
 def test_a_person_who_is_an_owner_or_a_class_is_trained_on(tmp_path, flags):
-    data = read(tmp_path, make_visits("name").assign(device=np.array(SYLLABLES)[WHO]), **flags)
-    assert len(set(WHO[list_parts(data)[0]])) == 60 and get_kinds(data)["name"] == "left out"
+    data = read(tmp_path, make_visits("patient").assign(device=np.array(SYLLABLES)[WHO]), **flags)
+    assert len(set(WHO[list_parts(data)[0]])) == 60 and get_kinds(data)["patient"] == "left out"
 
 
-def make_films(name):
-    """Return films whose budget in today's money follows from their year and a round budget."""
-    draw = np.random.default_rng(0)
-    year = draw.integers(1990, 2000, 400)
-    millions = draw.choice([1, 2, 3, 5, 8, 12, 20, 30, 50, 90, 150], 400)
-    today = (millions * 1e6 * 1.03 ** (2013 - year)).astype(int)
-    films = {"year": year, "period": year // 3, "millions": millions, name: today}
-    return pd.DataFrame(films).assign(outcome=draw.integers(0, 2, 400))
+DRINKS = ["Flat White", "Iced Latte", "Green Tea", "Hot Chocolate", "Bloody Mary", "Cold Brew", "Apple Juice"]
 
 
-def make_flats(name):
-    """Return flats whose area and tax follow from a count."""
-    count = np.random.default_rng(1).integers(1, 40, 300)
-    return pd.DataFrame({name: count, "area": 20.5 * count, "tax": np.sqrt(count), "outcome": WHO % 2})
-
-
-@pytest.mark.fast_cases(3)
-@pytest.mark.parametrize(("make", "name"), [
-    (make_films, "v7"), (make_flats, "rooms"), (make_visits, "city"), (make_films, "budget_2013$"),
-    (make_flats, "phone_calls"), (make_visits, "product_id"), (lambda name: make_visits(name, noise=9), "x7"),
+@pytest.mark.fast_cases(4)
+@pytest.mark.parametrize(("name", "cells"), [
+    ("name", DRINKS), ("sku", [f"AB{k:03}" for k in range(60)]), ("machine_id", range(60)), ("n_child", range(7)),
+    ("name", SYLLABLES), ("movieId", range(100, 160)), ("futime", range(1000, 1060)), ("no_of_guest", range(60)),
+    ("passenger", range(7)), ("employee", range(1, 12)),
 ])  # fmt: skip
-def test_amounts_and_ordinary_categories_are_no_persons(tmp_path, make, name):
-    data = read(tmp_path, make(name))
+def test_things_and_counts_are_no_persons_although_their_rows_are_alike(tmp_path, name, cells):
+    visits = make_visits(name, np.resize(cells, 60))
+    data = read(tmp_path, visits.assign(age=np.arange(300) % 47))
     assert get_kinds(data)[name] != "left out" and data.group_n is None and not has_note(data, "the same", "side")
+
+
+@pytest.mark.parametrize("name", ["subject", "patient_no", "guest_id"])
+def test_small_numbers_are_persons_under_a_header_that_cannot_count(tmp_path, name):
+    data = read(tmp_path, make_visits(name, np.arange(60) % 10))
+    assert get_kinds(data)[name] == "left out" and count_divided(data, WHO % 10) == 0
+
+
+def test_rare_full_names_are_persons_if_each_has_one_age(tmp_path):
+    data = read(tmp_path, make_visits("name").assign(age=20 + WHO % 47))
+    assert get_kinds(data)["name"] == "left out" and count_divided(data, WHO) == 0
 
 
 # ---- copies
