@@ -22,7 +22,10 @@ FEWEST_ROWS = 30
 GIVEN_AWAY = 0.02  # of the error without the column
 LEAST_CHANCE_ERROR = 10  # with a smaller error without the column, the labels vary too little to judge
 FEWEST_UNUSUAL = 5  # rows without the commonest label, which a column does not match by chance
-ROUNDING = 0.01  # standard deviations by which a copy of regression targets may differ from them
+COARSEST = 0.01  # standard deviations; a column that is rounded more coarsely is a grade, and no copy
+DIGITS = 7  # that float32 holds
+FORMS = ((None, None), (None, 0), (0, None), (None, 1), (1, None))  # of a column and the targets: x, or log(x + this)
+SLACK = 2  # on the rounding, since the line between two columns is only estimated
 
 
 class LabelMatch(NamedTuple):
@@ -88,7 +91,8 @@ def _sum_largest(count_P: np.ndarray, key_P: np.ndarray, shape: tuple[int, int])
 
 
 def match_targets(values_R: np.ndarray, target_R: np.ndarray) -> LabelMatch:
-    """Count how well a column repeats regression targets: in any unit, or as the logarithm of one or the other."""
+    """Count how well a column repeats regression targets up to the rounding of their digits: in any unit, or as the
+    logarithm of one or the other."""
     if values_R.dtype == object:
         return LabelMatch(len(target_R), errors=len(target_R))
     is_filled_R = np.isfinite(values_R)
@@ -96,19 +100,47 @@ def match_targets(values_R: np.ndarray, target_R: np.ndarray) -> LabelMatch:
     if len(np.unique(target_k)) < 3:  # a line goes through any two points
         return LabelMatch()
     with np.errstate(all="ignore"):
-        forms = [(values_k, target_k)]
-        for logarithm in (np.log, np.log1p):
-            forms += [(values_k, logarithm(target_k)), (logarithm(values_k), target_k)]
-        errors = min(_count_off_line(*form) for form in forms)
+        errors = min(_count_off_line(values_k, target_k, *shifts) for shifts in FORMS)
     unusual = len(target_k) - int(np.unique(target_k, return_counts=True)[1].max())
     return LabelMatch(len(target_k), unusual, errors)
 
 
-def _count_off_line(first_k: np.ndarray, second_k: np.ndarray) -> int:
-    """Count the rows in which two columns differ once both are standardized. Those with NaN differ."""
-    first_k, second_k = ((one - one.mean()) / one.std() for one in (first_k, second_k))
-    distance_k = np.abs(first_k - np.sign(first_k @ second_k) * second_k)
-    return int(np.count_nonzero(~(distance_k <= ROUNDING)))
+def _count_off_line(first_k: np.ndarray, second_k: np.ndarray, *shifts: int | None) -> int:
+    """Count the rows that lie further from a line through two columns than rounding explains. ``shifts``: of FORMS."""
+    x_k, x_slope_k = _standardize_form(first_k, shifts[0])
+    y_k, y_slope_k = _standardize_form(second_k, shifts[1])
+    is_near_k = np.abs(x_k - np.sign(x_k @ y_k) * y_k) <= COARSEST  # never with NaN
+    if is_near_k.mean() < 1 - GIVEN_AWAY:
+        return int(np.count_nonzero(~is_near_k))
+
+    rounding_k = x_slope_k * _measure_rounding(first_k) + y_slope_k * _measure_rounding(second_k)
+    is_fitted_k = is_near_k
+    for _ in range(2):  # the second line is without the worst rows, such as corrected labels
+        weight_k = is_fitted_k / rounding_k
+        line = np.linalg.lstsq(np.stack([x_k * weight_k, weight_k], axis=1), y_k * weight_k)[0]
+        distance_k = np.abs(line[0] * x_k + line[1] - y_k) / rounding_k
+        is_fitted_k = distance_k <= np.quantile(distance_k, 1 - GIVEN_AWAY)
+    return int(np.count_nonzero(~is_near_k | (distance_k > SLACK)))
+
+
+def _standardize_form(values_k: np.ndarray, shift: int | None) -> tuple[np.ndarray, np.ndarray | float]:
+    """Return standardized values or logarithms [k], and how much these change with the values."""
+    form_k = values_k if shift is None else np.log(values_k + shift)
+    slope_k = 1.0 if shift is None else 1 / (values_k + shift)
+    deviation = form_k.std()
+    return (form_k - form_k.mean()) / deviation, slope_k / deviation
+
+
+def _measure_rounding(values_k: np.ndarray) -> np.ndarray:
+    """Return half a unit of the last digit of each value [k] that is not 0. A 0 is rounded like the usual value."""
+    size_k = np.abs(values_k[values_k != 0])
+    unit_k = 10 ** (np.floor(np.log10(size_k)) + 1 - DIGITS)
+    digits_k = np.rint(size_k / unit_k)
+    zero_count_k = sum(digits_k % 10**power == 0 for power in range(1, DIGITS))
+    step_k = unit_k * 10.0**zero_count_k
+    rounding_k = np.full(len(values_k), np.median(step_k) / 2)
+    rounding_k[values_k != 0] = step_k / 2
+    return rounding_k
 
 
 def say_given_away(values: Values, label: str, labels_R: np.ndarray, is_value: bool) -> list[str]:

@@ -225,6 +225,18 @@ def test_a_copy_of_a_regression_target_is_no_input_but_a_close_measurement_is(tm
     assert [one["name"] for one in data.reading["columns"]] == ["age", "outcome", "offer"]
 
 
+@pytest.mark.parametrize("usage", [300, 20])
+def test_an_earlier_value_is_an_input_but_a_rounded_copy_is_not(tmp_path, usage):
+    draw = np.random.default_rng(0)
+    earlier = draw.uniform(1000, 90000, ROWS).round()
+    meter = (earlier + draw.uniform(0, usage, ROWS)).round()
+    people = make_people(meter=meter, earlier=earlier, joules=[f"{3.6e6 * one:.4g}" for one in meter])
+    people["tons"] = (meter * 0.00038).round(2)
+    people.loc[5, "tons"] += 0.05
+    data = read(tmp_path, people, label_column="meter")
+    assert [one["name"] for one in data.reading["columns"]] == ["age", "outcome", "earlier"]
+
+
 def test_a_strong_predictor_and_the_only_input_stay(tmp_path):
     people = make_people(300)
     people["test"] = (people.outcome == "ill") ^ (people.index % 25 == 0)
