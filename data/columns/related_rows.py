@@ -54,6 +54,7 @@ def relate_rows(
     class_R: np.ndarray | None,
     group: str | None,
     stated_features: Collection[str],
+    recorded_persons: Collection[str] = (),
 ) -> RelatedRows:
     """Return which of the kept rows stay together. ``part_R``: as the tables give it. ``group``: the user's column of
     groups. A column among the ``stated_features`` is an ordinary input, and keeps no rows together."""
@@ -63,7 +64,7 @@ def relate_rows(
     # 1. Find the copies, and then the persons. Copies would make a row number look like a person who returns.
     copy_R = number_copies(content_R, (values_R[kept_R] for values_R in content.describing.values()))
     _, original_k = np.unique(copy_R, return_index=True)
-    persons = find_persons(tables, content.columns, content.values, kept_R[original_k])
+    persons = find_persons(tables, content.columns, content.values, kept_R[original_k], recorded_persons)
 
     # 2. Read whom each row is about.
     column = group if group in by_name else persons.subject

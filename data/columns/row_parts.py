@@ -13,6 +13,7 @@ import pandas as pd
 import torch
 from torch import Tensor
 
+from decentralized.data.annotations.class_names import list_missing_labels
 from decentralized.data.columns.description import FEATURES, LABELS, LEFT_OUT, Column
 from decentralized.data.columns.encoding import Values, spell_absent
 from decentralized.data.columns.leaks import LABEL_COPY, LabelMatch, match_classes, match_targets
@@ -30,6 +31,7 @@ from decentralized.data.labelling.sample_list import PARTS
 from decentralized.data.tables.notation import name_alike, write_cells
 from decentralized.data.tables.table_files import Table, shortened
 from decentralized.data.tasks.task import Task
+from decentralized.storage import recorded_columns
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.notes import Note, NoteKind
 
@@ -74,12 +76,13 @@ def label_rows(
     where: str,
     stated: Collection[str],
     values: Values | None = None,
+    recorded: Sequence[str] = (),
 ) -> LabelledRows:
     """Keep the rows that have a label, and give each its target, its part (train, val or test), group and owner.
 
     ``group`` is the column of the groups, which may be the owner column. ``where`` names the tables in errors.
     ``stated`` names the columns whose kind the user has given. ``values`` holds the columns that are already read.
-    Raise UsageError if too few rows remain for training."""
+    ``recorded``: the setting ``recorded_reading``. Raise UsageError if too few rows remain for training."""
     tables = [source.table for source in sources]
     label_columns = [column for column in columns if column.kind in LABELS]
     label = ", ".join(column.name for column in label_columns)
@@ -110,7 +113,8 @@ def label_rows(
     features = [column.name for column in columns if column.kind in FEATURES]
     stated_features = [name for name in features if name in stated]
     class_R = pd.factorize(labels_R)[0] if label_columns[0].kind == "classes" else None
-    related = relate_rows(tables, columns, content, kept_R, part_R, class_R, group, stated_features)
+    persons = recorded_columns.list_recorded(recorded, recorded_columns.PERSON)
+    related = relate_rows(tables, columns, content, kept_R, part_R, class_R, group, stated_features, persons)
     digest_R, group_R = related.digest_R, related.group_R
     notes += related.notes
     has_given_test = "test" in part_R
@@ -244,7 +248,8 @@ def draw_test_rows(
 def read_owners(column: Column, cells_R: pd.Series, is_test_R: np.ndarray) -> tuple[Owners, tuple[str, ...], list[str]]:
     """Return the owners of the training rows in alphabetical order, the name of each test row's owner, and notes."""
     notes = []
-    name_R, rare_spellings = name_alike(cells_R, spell_absent(column))
+    missing_words = list_missing_labels(set(write_cells(cells_R))) if column.absent is None else spell_absent(column)
+    name_R, rare_spellings = name_alike(cells_R, missing_words)
     if rare_spellings:
         notes.append(f"spellings of {column.name} are taken for one owner: {listed(rare_spellings, most=3)}")
     nameless_count = int((name_R[~is_test_R] == "").sum())

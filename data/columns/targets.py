@@ -63,7 +63,7 @@ def read_labels(tables: Sequence[Table], columns: Sequence[Column]) -> tuple[np.
 
 
 def keep_na_class(choice: Choice, label: str, sources: Sequence[Source]) -> Choice:
-    """Return the choice for a label column, under which NA is not missing if it is a class of the training rows."""
+    """Return the choice for a column of labels or owners, under which NA is not missing if it is one of these."""
     trained: set[str] = set()
     for source in sources:
         is_train_R = list_row_parts(source.table, source.part) == "train"

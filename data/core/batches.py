@@ -9,6 +9,7 @@ Legend: N workers, B batch, L longest shard, n samples of the data set, C channe
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from typing import ClassVar, NamedTuple
 
@@ -157,6 +158,7 @@ class Samples:
     task: Task = Classification(())
     places: list[int] | None = None  # of sequences: the feature at each input of a network that has other columns
     is_clipped: bool = False  # of sequences: scaled features are clipped smoothly
+    linear: Sequence[Sequence[float]] = ()  # the features that are not
     soft_targets_n: Tensor | None = None  # what steps learn instead of ``targets_n`` (training/core/soft_labels.py)
     adjustment: Adjustment | None = None
 
@@ -209,7 +211,8 @@ class SequenceSamples(Samples):
 
     def __post_init__(self) -> None:
         selected_nTF = transforms.select_features(self.inputs_n, self.places)
-        self._stored = transforms.standardize(selected_nTF, self.mean_C, self.std_C, self.is_clipped).to(self.dtype)
+        scaled_nTF = transforms.standardize(selected_nTF, self.mean_C, self.std_C, self.is_clipped, self.linear)
+        self._stored = scaled_nTF.to(self.dtype)
 
     @property
     def shape(self) -> tuple[int, ...]:

@@ -157,7 +157,7 @@ class Sequences(SampleKind):
     """Sequences, stored as float32 [n, T, F] with NaN where nothing is known; a row of numbers has one step. Where the
     network comes from data with other columns, ``reading`` has the ``width`` F and, for each input of the network, its
     name in ``inputs`` and its feature in ``places`` (-1: none). Where it says ``is_robust``, medians and interquartile
-    ranges stand for means and deviations, and scaled features are clipped smoothly."""
+    ranges stand for means and deviations, and scaled features are clipped smoothly, but for the ``linear`` ones."""
 
     name = "sequences"
     batches = SequenceSamples
@@ -197,7 +197,7 @@ class Sequences(SampleKind):
         """Return sequences [n, T, F + 1], whose last column says which steps are there."""
         sequences = self.fit_length(inputs[:, None] if inputs.dim() == 2 else inputs)
         selected = select_features(sequences, self.reading.get("places"))
-        return standardize(selected, mean_C, std_C, bool(self.reading.get("is_robust")))
+        return standardize(selected, mean_C, std_C, bool(self.reading.get("is_robust")), self.reading.get("linear", ()))
 
     def fit_length(self, sequences: Tensor) -> Tensor:
         """Return audio clips with the steps that the network takes, cut or with NaN after their end; other sequences

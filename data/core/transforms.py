@@ -47,12 +47,30 @@ def scale_and_shift(images_BCHW: Tensor, scale_C: Tensor, shift_C: Tensor, dtype
     return images_BCHW.to(scale_C.dtype).mul_(scale_C[:, None, None]).add_(shift_C[:, None, None]).to(dtype)
 
 
-def standardize(sequences_nTF: Tensor, mean_F: Tensor, std_F: Tensor, is_clipped: bool = False) -> Tensor:
+def standardize(
+    sequences_nTF: Tensor, mean_F: Tensor, std_F: Tensor, is_clipped: bool = False,
+    linear: Sequence[Sequence[float]] = (),
+) -> Tensor:  # fmt: skip
     """Return sequences [n, T, F + 1]: standardized features, 0 where unknown, and a last column that is 1 at steps of
-    which anything is known. ``is_clipped``: the features pass through :func:`clip_smoothly`."""
+    which anything is known. ``is_clipped``: the features pass through :func:`clip_smoothly`, but for the ``linear``
+    ones. Each of these has a place, a further divisor, and a bound (data/columns/large_values.py)."""
     known_nTF = sequences_nTF.isfinite()
     scaled_nTF = ((sequences_nTF - mean_F) / std_F).where(known_nTF, 0.0)
-    return torch.cat([clip_smoothly(scaled_nTF) if is_clipped else scaled_nTF, known_nTF.any(-1, keepdim=True)], -1)
+    if is_clipped:
+        scaled_nTF = clip_features(scaled_nTF, linear)
+    return torch.cat([scaled_nTF, known_nTF.any(-1, keepdim=True)], -1)
+
+
+def clip_features(scaled_nTF: Tensor, linear: Sequence[Sequence[float]]) -> Tensor:
+    """Return smoothly clipped features. The ``linear`` ones are only divided, and are unknown from their bound on."""
+    clipped_nTF = clip_smoothly(scaled_nTF)
+    if not linear:
+        return clipped_nTF
+    by_place = {place: (divisor, bound) for place, divisor, bound in linear}
+    pairs = [by_place.get(place, (1.0, 0.0)) for place in range(scaled_nTF.shape[-1])]
+    divisor_F, bound_F = scaled_nTF.new_tensor(pairs).unbind(1)
+    bounded_nTF = scaled_nTF.where(scaled_nTF.abs() < bound_F, 0.0)
+    return torch.where(bound_F > 0, bounded_nTF / divisor_F, clipped_nTF)
 
 
 def clip_smoothly(values: Tensor) -> Tensor:

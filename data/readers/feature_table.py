@@ -25,6 +25,7 @@ from decentralized.data.columns.cell_counts import FEW, add_summaries, summarize
 from decentralized.data.columns.column_file import collect_choices, request_features, tabulate_column
 from decentralized.data.columns.description import FEATURES, LABELS, LEFT_OUT, Choice, Column, read_column
 from decentralized.data.columns.encoding import Values
+from decentralized.data.columns.large_values import add_linear_features
 from decentralized.data.columns.leaks import LABEL_COPY, say_given_away
 from decentralized.data.columns.misleading_values import add_missing_codes, is_constant
 from decentralized.data.columns.persons import PERSON
@@ -32,6 +33,7 @@ from decentralized.data.columns.row_parts import (
     LabelledRows,
     check_split,
     label_rows,
+    leave_out_columns,
     leave_out_label_copies,
     leave_out_persons,
 )
@@ -53,8 +55,10 @@ from decentralized.data.tables.nested_columns import (
     unpack_cells,
     unpack_known_vectors,
 )
+from decentralized.data.tables.notation import UNKNOWN
 from decentralized.data.tables.shared_mark import write_plainly
 from decentralized.data.tables.table_files import Table, plain_name, read_table
+from decentralized.storage import recorded_columns
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.notes import NoteKind, get_kind
 
@@ -105,7 +109,8 @@ def make_samples(
     # 2. Read the cells, keep the rows with a label, and split them.
     all_values, cell_notes = _read_feature_values(tables, columns)
     stated = {name for name, choice in choices.items() if choice.kind} | known_columns.keys()
-    rows = label_rows(sources, columns, group=roles.group, where=where, stated=stated, values=all_values)
+    recorded = options.recorded_reading
+    rows = label_rows(sources, columns, roles.group, where, stated, values=all_values, recorded=recorded)
     columns = leave_out_persons(columns, rows)
     is_test_R = rows.part_R == "test"
 
@@ -115,6 +120,8 @@ def make_samples(
     if not known_columns:
         columns = _leave_out_owner_names(columns, choices, values, rows)
     columns = leave_out_label_copies(columns, rows.label_matches)
+    recorded_copies = set(recorded_columns.list_recorded(recorded, recorded_columns.COPY)) - stated
+    columns = leave_out_columns(columns, recorded_copies, LABEL_COPY)
     features = order_features(columns, known_columns)
     left_out_notes = say_left_out(columns)
     if not features:
@@ -124,6 +131,9 @@ def make_samples(
     inputs_R1F = torch.from_numpy(encoding.encode_values(values, features))[:, None]
 
     # 4. Record how the tables were read, for the user and for the model.
+    reading = _record_reading(tables[0], columns, features, rows.label)
+    if rows.task.kind == "regression" and recorded_columns.CLIPPED not in recorded:
+        reading = add_linear_features(reading, [inputs_R1F[~is_test_R]], [rows.targets_R[~is_test_R]], rows.task)
     notes = (
         *source_notes,
         say_features(label_columns, features),
@@ -138,7 +148,7 @@ def make_samples(
         inputs_R1F,
         rows,
         notes=notes,
-        reading=_record_reading(tables[0], columns, features, rows.label),
+        reading=reading,
         description=_tabulate_columns(tables, columns, all_values),
     )
     given_R = _find_given_rows(given_sources, sources)[rows.kept_R]
@@ -277,6 +287,10 @@ def choose_columns(
         choices[labels[0]] = keep_na_class(choices[labels[0]], labels[0], sources)
     if len(labels) == 1 and any(has_label_sets(table.cells[labels[0]]) for table in tables):
         choices[labels[0]] = replace(choices[labels[0]], kind="finding")
+    for name in [name for name, choice in choices.items() if choice.kind == "owner"]:
+        if recorded_columns.MISSING_NA in options.recorded_reading and choices[name].absent is None:
+            choices[name] = replace(choices[name], absent=tuple(sorted(UNKNOWN)))
+        choices[name] = keep_na_class(choices[name], name, sources)
     if roles.part is None:
         check_split(sources, [name for name in tables[0].cells if not choices[name].kind])
     return choices

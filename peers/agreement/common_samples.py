@@ -15,6 +15,7 @@ from torch import Tensor
 
 from decentralized.data.annotations.spellings import are_told_apart, choose_spellings, group_spellings
 from decentralized.data.columns.encoding import find_scaling
+from decentralized.data.columns.large_values import add_linear_features
 from decentralized.data.columns.quantiles import count_on_grid
 from decentralized.data.columns.targets import rank_class
 from decentralized.data.core.arrays import Arrays
@@ -31,7 +32,7 @@ from decentralized.peers.agreement.common_columns import NEW_TEAM, agree_on_colu
 from decentralized.peers.agreement.own_samples import OwnSamples
 from decentralized.peers.agreement.slips import check_truth_words, compare_medians, compare_words
 from decentralized.peers.exchange.pools import Disagreement, Pool
-from decentralized.peers.upgrade import restore_reading
+from decentralized.peers.upgrade import is_older_team, restore_reading
 from decentralized.storage.checked_json import Count, Positive
 from decentralized.training.core.fitting_length import choose_values
 from decentralized.training.core.image_size import resize_arrays
@@ -90,6 +91,8 @@ def agree_on_samples(own: Sequence[OwnSamples], pool: Pool, classes: Sequence[st
     corrections = [part.corrections for part in own]
     if isinstance(parts[0].task, Regression):
         parts = agree_on_values(parts, [part.used_ids for part in own], outlines, pool, is_bounded=is_table)
+        if is_table and not is_older_team(pool.team_format):
+            parts = agree_on_linear_features(parts, [part.used_ids for part in own], pool)
         return Agreement(parts, corrections, mean_C, std_C, outlines)
 
     spellings, notes = agree_on_spellings(outlines) if parts[0].task.one_class else ({}, [])
@@ -240,6 +243,14 @@ def agree_on_values(
         )
         for one in parts
     ]
+
+
+def agree_on_linear_features(parts: Sequence[Arrays], used_ids: Sequence[Tensor], pool: Pool) -> list[Arrays]:
+    """Return the tables of a regression with the numbers that all read without the clip."""
+    inputs = [part.inputs_n[ids] for part, ids in zip(parts, used_ids, strict=True)]
+    targets = [part.targets_n[ids] for part, ids in zip(parts, used_ids, strict=True)]
+    reading = add_linear_features(parts[0].reading, inputs, targets, parts[0].task, pool.add)
+    return [replace(part, reading=reading) for part in parts]
 
 
 def measure_moments(parts: Sequence[Tensor], pool: Pool) -> tuple[Tensor, Tensor]:

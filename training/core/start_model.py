@@ -179,15 +179,20 @@ def choose_scaling(
     """Return the reading of the data, and the means and deviations [C] for the inputs of a model: its own, unless the
     features at ``places`` seem to have other units."""
     reading = dict(dataset.reading)
+    own_linear = reading.pop("linear", ())
     is_there_C = torch.tensor(places) >= 0
     mean_C = dataset.mean_C[places].where(is_there_C, start.mean_C)
     std_C = dataset.std_C[places].where(is_there_C, start.std_C)
     is_far = are_far(start.mean_C[is_there_C], start.std_C[is_there_C], mean_C[is_there_C], std_C[is_there_C])
     if have_other_units(start.std_C[is_there_C], std_C[is_there_C]) or (is_far and is_renamed):
         warn_unmatched("these inputs seem to have other units, so they are scaled anew")
+        if linear := [[places.index(place), *rest] for place, *rest in own_linear if place in places]:
+            reading["linear"] = linear
         return reading, mean_C, std_C
     if "is_robust" in reading or start.reading.get("is_robust"):  # its inputs are clipped as they were
         reading["is_robust"] = bool(start.reading.get("is_robust"))
+    if "linear" in start.reading:
+        reading["linear"] = start.reading["linear"]
     if is_far:
         warn_unmatched("some inputs are far from those that it knows, and keep its scaling: check their units")
     return reading, start.mean_C, start.std_C

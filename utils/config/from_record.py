@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Any
 
 from decentralized.storage.folder_reader import RunFolder
 from decentralized.storage.formats import check_format
+from decentralized.storage.recorded_columns import add_recorded_reading
 from decentralized.storage.upgrade import upgrade_record
 from decentralized.utils.config.fields import marked, read_type_hints
 from decentralized.utils.errors import UsageError, name_flag, unknown_name
@@ -68,7 +69,7 @@ def read_recorded(path: str) -> dict[str, dict[str, Any]]:
                 f"{path} is one owner's part of a team's run, which cannot be repeated without the others: its labels "
                 "are checked in label_check.csv, and 'python -m peers score' scores its samples."
             )
-        content = upgrade_record(content)
+        content = add_recorded_reading(path, upgrade_record(content))
         parts = {name: dict(content.get(name, {})) for name in ("config", "execution", "files")}
         return parts | ({"origins": dict(content["origins"])} if "origins" in content else {})
     except UsageError:

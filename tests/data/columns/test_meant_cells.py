@@ -107,3 +107,12 @@ def test_a_column_stays_out_if_its_gaps_would_mislead(tmp_path, lacking):
     name = "test" if lacking == "test" else "second"
     frames = {"first": people[~is_lacking], name: people[is_lacking].drop(columns="dose")}
     assert "dose" not in get_kinds(read_files(tmp_path, **frames))
+
+
+@pytest.mark.parametrize(("others", "flags", "owner"), [
+    (["EU", "AS"], {}, "NA"), (["Bonn", "Graz"], {}, "unknown"), (["EU", "AS"], {"missing_values": ("NA",)}, "unknown"),
+])  # fmt: skip
+def test_na_is_an_owner_only_beside_codes(tmp_path, others, flags, owner):
+    data = read(tmp_path, make_people(region=[*others, "NA"]), owner_column="region", **flags)
+    assert set(data.owners.names) == {*others, owner}
+    assert ("NA" in data.description[-1][4]) == (owner == "unknown")  # what columns.csv lists as missing

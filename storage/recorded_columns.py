@@ -1,0 +1,51 @@
+"""Recall what the guesses of an older version decided about a table, so that its run keeps its columns and its split.
+
+The run's columns.csv has these decisions. They become the words of the setting ``recorded_reading``.
+"""
+
+from __future__ import annotations
+
+import csv
+import os
+from collections.abc import Iterable
+from pathlib import Path
+from typing import Any
+
+from decentralized.utils.registry import is_table_data
+
+PERSON, COPY = "person:", "copy:"  # before the name of a column that was left out
+CLIPPED = "clipped"  # a regression has read all numbers through the clip
+MISSING_NA = "missing_na"  # NA was no owner
+REMARKS = {"names persons": PERSON, "a copy of the label": COPY}  # which outlast a user's edits of the kinds
+LAST_GUESSING = 19
+
+
+def add_recorded_reading(path: str | os.PathLike[str], record: dict[str, Any]) -> dict[str, Any]:
+    """Return the upgraded record of a stage with the setting ``recorded_reading``, if the stage needs it."""
+    run_format, config = record.get("format"), record.get("config")
+    is_guessed = isinstance(run_format, int) and run_format <= LAST_GUESSING
+    if not is_guessed or not isinstance(config, dict) or not is_table_data(str(config.get("dataset_name"))):
+        return record
+    rows = _read_rows(Path(path).resolve().parent.parent)
+    words = [REMARKS[row["remark"]] + row["column"].removeprefix("'") for row in rows if row["remark"] in REMARKS]
+    if not any(row["kind"] in ("classes", "finding") for row in rows):
+        words.append(CLIPPED)
+    if any(row["kind"] == "owner" and "NA" in row["missing"].split("|") for row in rows):
+        words.append(MISSING_NA)
+    return record | {"config": config | {"recorded_reading": words}} if words else record
+
+
+def _read_rows(run: Path) -> list[dict[str, str]]:
+    """Return the rows of a run's columns.csv, or of the numbered file that took the place of an edited one."""
+    path = max(run.glob("columns_[0-9].csv"), default=run / "columns.csv")
+    try:
+        with path.open(encoding="utf-8-sig", errors="replace", newline="") as file:
+            rows = list(csv.DictReader(file, restval=""))
+    except (OSError, csv.Error):
+        return []
+    return [row for row in rows if row.keys() >= {"column", "kind", "missing", "remark"}]
+
+
+def list_recorded(words: Iterable[str], reason: str) -> list[str]:
+    """Return the columns that were left out for a reason: PERSON or COPY."""
+    return [word.removeprefix(reason) for word in words if word.startswith(reason)]
