@@ -62,6 +62,9 @@ def find_checked_columns(cells: pd.DataFrame, label: str) -> list[str]:
         return []
     classes = {spell_category(str(cell)) for cell in labels}
     checked = []
+    upper = cells.iloc[: int(MOST_FILLED * len(cells)) + 1].to_numpy()
+    is_full = (pd.notna(upper) & (upper != "")).all(0)  # spares a wide table most of the counting
+    cells = cells.loc[:, ~is_full | (cells.columns == label)]
     texts = cells.select_dtypes(exclude="number")
     empty_counts = pd.Series((texts.to_numpy() == "").sum(0), texts.columns).reindex(cells.columns, fill_value=0)
     shares = (cells.count() - empty_counts).drop(label) / len(cells)

@@ -10,21 +10,20 @@ import re
 from collections import Counter
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, field, replace
-from itertools import compress
 
 import numpy as np
 import pandas as pd
 
 from decentralized.data.columns.description import Choice
-from decentralized.data.tables.cell_values import read_plain_numbers
+from decentralized.data.tables.cell_values import are_plain, read_plain_numbers
 from decentralized.data.tables.multipliers import has_multipliers
 from decentralized.data.tables.notation import (
     LONG_YEAR,
     MULTIPLIERS,
+    NO_NUMBER,
     Amounts,
     DateCounts,
     NumberCounts,
-    find_missing,
     parse_amounts,
     parse_dates,
     read_hours,
@@ -39,6 +38,7 @@ FEW = 20  # distinct whole numbers that are classes and not values
 SHORT = 100  # rows, below which the values of a category are seldom repeated either
 PADDED = re.compile(r"\n0\d{3,}(?=\n)")
 DIGITS = re.compile(r"[\d.\n]*")
+PLAIN_WORDS = sorted(filter(are_plain, NO_NUMBER))  # such as - and an empty cell
 NO_NUMBERS, NO_DATES = NumberCounts(), DateCounts()  # shared by the thousands of columns of a wide table
 COLLISIONS = 5.0  # that measured whole numbers would have, where counted ones have none
 
@@ -151,10 +151,16 @@ def _get_cells(table: Table, name: str, absent: tuple[str, ...] | None) -> np.nd
 def _count_cells(cells_R: np.ndarray, declared: str) -> tuple[CellCounts, np.ndarray]:
     """Return the counts that need no parsing, and the distinct cells that are neither empty nor a word such as NA."""
     if cells_R.dtype.kind == "O":
-        tally = Counter(cells_R.tolist())
-        texts = list(tally)
-        missing = {word: tally.pop(word) for word in compress(texts, find_missing(texts).tolist())}
-        known_D = np.fromiter(tally, object, len(tally))
+        texts = cells_R.tolist()
+        distinct = dict.fromkeys(texts)
+        if are_plain(distinct):  # nearly all columns of a wide table
+            words = [word for word in PLAIN_WORDS if word in distinct]
+        else:
+            words = [text for text in distinct if text.lower() in NO_NUMBER]
+        missing = {word: texts.count(word) for word in words}
+        for word in words:
+            del distinct[word]
+        known_D = np.fromiter(distinct, object, len(distinct))
     else:
         is_missing_R = np.isnan(cells_R)
         missing = {"": int(is_missing_R.sum())}
@@ -221,9 +227,10 @@ def _has_numbers(cells_D: np.ndarray) -> bool:
 
 def _has_dates(cells: pd.Series) -> bool:
     """Return whether at least half of the cells that contain a digit are dates."""
-    with_digits = cells[[any(map(str.isdigit, cell)) for cell in write_cells(cells)]]
-    if not len(with_digits):
+    has_digits = [any(map(str.isdigit, cell)) for cell in write_array(cells.to_numpy())]
+    if not any(has_digits):
         return False
+    with_digits = cells[has_digits]
     _, date_counts = parse_dates(with_digits)
     return 2 * date_counts.dates >= len(with_digits)
 

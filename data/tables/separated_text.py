@@ -9,7 +9,7 @@ import csv
 import io
 import re
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from functools import partial
 from itertools import islice
 from pathlib import Path
@@ -36,7 +36,7 @@ def find_separator(text: str, is_csv: bool = False) -> str:
     no other does. ``is_csv``: the name of the file says so, and blanks are likelier to stand in cells."""
     lines = _take_lines(text)
     shares = dict.fromkeys(SEPARATORS + " ", 0.0)
-    for separator in shares:
+    for separator in filter("".join(lines).__contains__, shares):
         widths = Counter(map(len, csv.reader(lines, delimiter=separator, skipinitialspace=True)))
         shares[separator] = max((count for width, count in widths.items() if width > 1), default=0)
     shares[" "] /= 2
@@ -50,7 +50,8 @@ def _take_lines(text: str) -> list[str]:
     one document would outvote the rows."""
     lines: list[str] = []
     for record in islice(RECORD.finditer(text), 2 * SAMPLE):
-        lines += filter(str.strip, _iterate_lines(QUOTED_CELL.sub(_drop_document, record[0])))
+        shortened = QUOTED_CELL.sub(_drop_document, record[0]) if '"' in record[0] else record[0]
+        lines += filter(str.strip, _iterate_lines(shortened))
         if len(lines) >= SAMPLE or (len(lines) >= 3 and record.end() > SAMPLE_LETTERS):
             break
     return lines[:SAMPLE]
@@ -137,12 +138,12 @@ def _count_widths(text: str, separator: str) -> float:
 def split_cells(file: Path, text: str, separator: str) -> tuple[pd.DataFrame, np.ndarray]:
     """Return all cells, and the line in which each row begins."""
     width = _width(file, text, separator)
+    strip = _strip if PLAIN_QUOTE in text else str.strip
     if width > FEW_COLUMNS and '"' not in text and separator != " ":
-        cells_KR = _split_lines(text, separator, width).T
+        plain_KR = _split_lines(text, separator, width, strip)
     else:
         cells_KR = _parse_lines(file, text, separator, width).T  # column by column, as pandas holds them
-    strip = _strip if PLAIN_QUOTE in text else str.strip
-    plain_KR = np.fromiter(map(strip, cells_KR.flat), object, cells_KR.size).reshape(cells_KR.shape)
+        plain_KR = np.fromiter(map(strip, cells_KR.flat), object, cells_KR.size).reshape(cells_KR.shape)
     cells = pd.DataFrame(plain_KR.T, dtype=object, copy=False)
     line_R = np.arange(1, len(cells) + 1)
     if '"' in text and len(cells) < text.count("\n") + (not text.endswith("\n")):  # cells in quotes hold line breaks
@@ -164,16 +165,16 @@ def _parse_lines(file: Path, text: str, separator: str, width: int) -> np.ndarra
         raise _no_table(file, error) from error
 
 
-def _split_lines(text: str, separator: str, width: int) -> np.ndarray:
-    """Return the cells [R, K] of a text without quotation marks. Pandas is slow to set up many columns of texts."""
-    cells_RK = np.full((text.count("\n") + (not text.endswith("\n")), width), "", dtype=object)
+def _split_lines(text: str, separator: str, width: int, strip: Callable[[str], str]) -> np.ndarray:
+    """Return the stripped cells [K, R] of a text without quotation marks. Pandas is slow to set up many columns."""
+    cells_KR = np.full((width, text.count("\n") + (not text.endswith("\n"))), "", dtype=object)
     shared: dict[str, str] = {}  # equal cells take memory once
     for row, line in enumerate(_iterate_lines(text.removeprefix("\ufeff"))):
-        cells = line.split(separator)
+        cells = list(map(strip, line.split(separator)))
         if len(shared) > MOST_SHARED:
             shared.clear()
-        cells_RK[row, : len(cells)] = list(map(shared.setdefault, cells, cells))
-    return cells_RK
+        cells_KR[: len(cells), row] = list(map(shared.setdefault, cells, cells))
+    return cells_KR
 
 
 def _strip(cell: str) -> str:
