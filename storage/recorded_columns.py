@@ -7,13 +7,14 @@ from __future__ import annotations
 
 import csv
 import os
-from collections.abc import Iterable
+from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
 from decentralized.utils.registry import is_table_data
 
 PERSON, COPY = "person:", "copy:"  # before the name of a column that was left out
+INPUT = "input:"  # before one that was kept, although today's rules may take it for persons
 CLIPPED = "clipped"  # a regression has read all numbers through the clip
 MISSING_NA = "missing_na"  # NA was no owner
 REMARKS = {"names persons": PERSON, "a copy of the label": COPY}  # which outlast a user's edits of the kinds
@@ -28,6 +29,8 @@ def add_recorded_reading(path: str | os.PathLike[str], record: dict[str, Any]) -
         return record
     rows = _read_rows(Path(path).resolve().parent.parent)
     words = [REMARKS[row["remark"]] + row["column"].removeprefix("'") for row in rows if row["remark"] in REMARKS]
+    if run_format == LAST_GUESSING:  # earlier ones have not looked for persons
+        words += [INPUT + row["column"] for row in rows if _may_be_person_today(row)]
     if not any(row["kind"] in ("classes", "finding") for row in rows):
         words.append(CLIPPED)
     if any(row["kind"] == "owner" and "NA" in row["missing"].split("|") for row in rows):
@@ -37,7 +40,10 @@ def add_recorded_reading(path: str | os.PathLike[str], record: dict[str, Any]) -
 
 def _read_rows(run: Path) -> list[dict[str, str]]:
     """Return the rows of a run's columns.csv, or of the numbered file that took the place of an edited one."""
-    path = max(run.glob("columns_[0-9].csv"), default=run / "columns.csv")
+    from decentralized.storage.folder_reader import RunFolder  # which reads its records through this file
+
+    usual = RunFolder(run).columns_path
+    path = max(run.glob(f"{usual.stem}_[0-9].csv"), default=usual)
     try:
         with path.open(encoding="utf-8-sig", errors="replace", newline="") as file:
             rows = list(csv.DictReader(file, restval=""))
@@ -46,6 +52,17 @@ def _read_rows(run: Path) -> list[dict[str, str]]:
     return [row for row in rows if row.keys() >= {"column", "kind", "missing", "remark"}]
 
 
-def list_recorded(words: Iterable[str], reason: str) -> list[str]:
-    """Return the columns that were left out for a reason: PERSON or COPY."""
-    return [word.removeprefix(reason) for word in words if word.startswith(reason)]
+def _may_be_person_today(row: dict[str, str]) -> bool:
+    """Return whether a column was an input under a header with id or name."""
+    is_input = row["kind"] in ("number", "category") and row["remark"] not in REMARKS
+    return is_input and any(word in row["column"].lower() for word in ("id", "name"))
+
+
+def recall_persons(words: Sequence[str]) -> dict[str, bool]:
+    """Return for some columns whether they were taken for persons."""
+    return dict.fromkeys(list_recorded(words, INPUT), False) | dict.fromkeys(list_recorded(words, PERSON), True)
+
+
+def list_recorded(words: Sequence[str], prefix: str) -> list[str]:
+    """Return the columns that stand behind PERSON, COPY or INPUT."""
+    return [word.removeprefix(prefix) for word in words if word.startswith(prefix)]

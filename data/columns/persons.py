@@ -9,7 +9,7 @@ Legend: R rows, k some of them.
 from __future__ import annotations
 
 import re
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from itertools import compress
 
@@ -59,14 +59,15 @@ class Evidence:
 
 def find_persons(
     tables: Sequence[Table], columns: Mapping[str, Column], values: Values, rows_k: np.ndarray,
-    recorded: Collection[str] = (),
+    recorded: Mapping[str, bool] | None = None,
 ) -> Persons:  # fmt: skip
     """Return which of these columns name persons, judging by some rows that are no copies.
 
-    ``recorded``: the columns that a stored run has taken for persons."""
+    ``recorded``: whether a stored run has taken a column for persons, if that is known."""
+    recorded = recorded or {}
     suspects = []
     for name in sorted(values, key=plain_name):
-        if name not in recorded and not _may_name_persons(tables, columns[name], values[name]):
+        if not recorded.get(name, _may_name_persons(tables, columns[name], values[name])):
             continue
         cells = list_cells(tables, columns[name])
         evidence = _collect_evidence(columns[name], cells, values, rows_k, is_recorded=name in recorded)
@@ -114,7 +115,7 @@ def _collect_evidence(
     is_headed = person_words.is_headed_as_person(name, cells, is_text)
     if is_text and person_words.is_name_header(name):  # which products have too
         is_spelled = is_spelled or (person_words.are_shaped_like_names(cells) and _has_one_age(name, values, rows_k))
-        is_headed = is_spelled
+        is_headed = is_spelled or column.remark == IDENTIFIER
     # An identifier is no input anyway, so it costs nothing to keep the rows of an order or a sample together.
     is_id = person_words.is_id_header(name) or (column.remark == IDENTIFIER and is_identifier_name(name))
     is_id = is_id and value_count > FEWEST_PERSONS

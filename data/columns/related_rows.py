@@ -7,7 +7,7 @@ Legend: R rows with a label, k rows, D distinct rows, G groups.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 
 import numpy as np
@@ -54,7 +54,7 @@ def relate_rows(
     class_R: np.ndarray | None,
     group: str | None,
     stated_features: Collection[str],
-    recorded_persons: Collection[str] = (),
+    recorded_persons: Mapping[str, bool] | None = None,
 ) -> RelatedRows:
     """Return which of the kept rows stay together. ``part_R``: as the tables give it. ``group``: the user's column of
     groups. A column among the ``stated_features`` is an ordinary input, and keeps no rows together."""

@@ -113,7 +113,7 @@ def label_rows(
     features = [column.name for column in columns if column.kind in FEATURES]
     stated_features = [name for name in features if name in stated]
     class_R = pd.factorize(labels_R)[0] if label_columns[0].kind == "classes" else None
-    persons = recorded_columns.list_recorded(recorded, recorded_columns.PERSON)
+    persons = recorded_columns.recall_persons(recorded)
     related = relate_rows(tables, columns, content, kept_R, part_R, class_R, group, stated_features, persons)
     digest_R, group_R = related.digest_R, related.group_R
     notes += related.notes

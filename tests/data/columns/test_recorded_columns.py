@@ -15,6 +15,7 @@ from tests.data.columns.test_persons import DRINKS, list_parts
 COLUMNS = """column,kind,notation,unit,missing,example,remark
 name,category,,,,Flat White,names persons
 earlier,left out,,,,5,a copy of the label
+id,number,,,,3,
 region,owner,,,NA,EU,
 label,value,point,,,5.5,
 """
@@ -36,9 +37,11 @@ def test_only_an_older_run_keeps_the_deleted_guesses(tmp_path, run_format):
     draw = np.random.default_rng(0)
     size = draw.lognormal(5, 1.5, 140).round(1)
     sales = pd.DataFrame({"name": DRINKS * 20, "earlier": draw.normal(size=140), "size": size, "label": 2 * size})
-    sales = sales.assign(label=sales.label + sales.earlier, region=draw.choice(["EU", "AS", "NA"], 140))
+    sales = sales.assign(label=sales.label + sales.earlier, id=np.arange(140) % 10)
+    sales = sales.assign(region=draw.choice(["EU", "AS", "NA"], 140))
     data = read(tmp_path, sales, owner_column="region", recorded_reading=recall(tmp_path, run_format))
     is_older = run_format < FORMAT
     assert [get_kinds(data)[name] == "left out" for name in ("name", "earlier")] == [is_older] * 2
+    assert (get_kinds(data)["id"] == "number") == is_older
     assert (list_parts(data) == list_parts(read(tmp_path, sales, group_column="name"))) == is_older
     assert ("linear" not in data.reading) == ("NA" not in data.owners.names) == is_older
