@@ -11,6 +11,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
+from decentralized.storage.folder_reader import RunFolder
 from decentralized.utils.registry import is_table_data
 
 PERSON, COPY = "person:", "copy:"  # before the name of a column that was left out
@@ -40,8 +41,6 @@ def add_recorded_reading(path: str | os.PathLike[str], record: dict[str, Any]) -
 
 def _read_rows(run: Path) -> list[dict[str, str]]:
     """Return the rows of a run's columns.csv, or of the numbered file that took the place of an edited one."""
-    from decentralized.storage.folder_reader import RunFolder  # which reads its records through this file
-
     usual = RunFolder(run).columns_path
     path = max(run.glob(f"{usual.stem}_[0-9].csv"), default=usual)
     try:

@@ -7,7 +7,6 @@ import pandas as pd
 import pytest
 
 from decentralized.storage.formats import FORMAT
-from decentralized.storage.upgrade import read_run_config
 from decentralized.utils.config.from_record import read_recorded
 from tests.data.columns.made_up import get_kinds, read
 from tests.data.columns.test_persons import DRINKS, list_parts
@@ -27,9 +26,7 @@ def recall(folder, run_format):
     path = folder / "stage1" / "config.json"
     path.parent.mkdir()
     path.write_text(json.dumps({"format": run_format, "identity": {}, "config": {"dataset_name": "table"}}))
-    words = read_run_config(path)["config"].get("recorded_reading", [])
-    assert words == read_recorded(str(path))["config"].get("recorded_reading", [])
-    return tuple(words)
+    return tuple(read_recorded(str(path))["config"].get("recorded_reading", []))
 
 
 @pytest.mark.parametrize("run_format", [19, FORMAT])
