@@ -193,6 +193,8 @@ def list_masked_items(config: Config, own: OwnSamples, team: Team) -> list[str]:
         items.append("counts of classes")
     if own.arrays.task.kind == "regression":
         items.append("a histogram of labels")
+        if own.table is not None:
+            items.append("for columns with large values, the sums of their squares and of their products with labels")
     if config.trainable == "head":
         items.append("moments of features")
     if not load_protocol(config).has_steps:

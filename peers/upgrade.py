@@ -20,6 +20,7 @@ from typing import Any, Protocol
 
 from decentralized.storage.folder_reader import RunFolder
 from decentralized.storage.formats import FORMAT
+from decentralized.storage.recorded_columns import add_recorded_reading
 from decentralized.storage.upgrade import is_older, read_run_config
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.protocols import has_whole_rounds
@@ -38,6 +39,7 @@ WARNING = "warning: "
 CHANGED_DEFAULTS = (
     "model", "trainable", "pretrained", "protocol", "qg_momentum", "mode", "optimizer", "momentum", "epochs",
     "batch_size", "lr", "eps", "wd", "scheduler", "gamma", "warmup_step", "worker_weights", *REMEDIES,
+    "recorded_reading",
 )  # fmt: skip
 
 
@@ -98,7 +100,7 @@ def recall_defaults(team: Team, flags: Mapping[str, Any], folder: Path | None) -
     if folder is None or not RunFolder(folder).stage1.has_run:
         return plain
     path = str(RunFolder(folder).stage1.config_path)
-    record = {"config": read_run_config(path)["config"], "execution": {}}
+    record = {"config": add_recorded_reading(path, read_run_config(path))["config"], "execution": {}}
     record["config"] = {name: record["config"][name] for name in CHANGED_DEFAULTS if name in record["config"]}
     return plain | recorded_fields(path, record, Config)
 

@@ -14,6 +14,7 @@ from pathlib import Path
 import numpy as np
 import pandas as pd
 
+from decentralized.data.annotations.class_names import list_missing_labels
 from decentralized.data.annotations.label_copies import fill_labels
 from decentralized.data.annotations.label_lists import has_label_sets
 from decentralized.data.columns import guesses
@@ -298,7 +299,8 @@ def read_rows(
             found.samples.append(Text(source, name, of, row.findings, text=words, owner=displayable(who)))
     texts = [sample for sample in found.samples if isinstance(sample, Text)]
     if any(one.owner for one in texts):
-        owners, notes = label_columns.read_owners([one.owner for one in texts])
+        names = [one.owner for one in texts]
+        owners, notes = label_columns.read_owners(names, list_missing_labels(set(names)))
         found.samples = [replace(one, owner=owner) for one, owner in zip(texts, owners, strict=True)]
         found.notes += notes
     label_cells = [cell for table in of_labels for cell in table.cells.iloc[:, 0]]

@@ -58,6 +58,7 @@ from decentralized.storage import pruning_sentences, score_sentences, sentences
 from decentralized.storage.cleaned_files import find_latest
 from decentralized.storage.folder_reader import RunFolder
 from decentralized.storage.origin_names import DEFAULT, UNKNOWN
+from decentralized.storage.recorded_columns import add_recorded_reading
 from decentralized.storage.run_files import read_json, read_metrics, read_partition, read_result
 from decentralized.storage.run_result import Result
 from decentralized.storage.score_files import find_current_scores, is_outdated, read_scores
@@ -181,7 +182,8 @@ class Run:
     @cached_property
     def record(self) -> dict[str, Any]:
         """Return the run's config.json, with its settings and versions. With several seeds, it is the first seed's."""
-        return read_run_config(RunFolder(self._stage or self.seeds[0].stage).config_path)
+        path = RunFolder(self._stage or self.seeds[0].stage).config_path
+        return add_recorded_reading(path, read_run_config(path))
 
     @property
     def config(self) -> dict[str, Any]:

@@ -250,7 +250,7 @@ def _read_rows(path: Path, options: ReadOptions, column_kinds: Mapping[str, str]
     for name, kind in (column_kinds or {}).items():
         choices[name] = replace(choices[name], kind=kind)
     columns, of_guesses = describe_tables(tables, options, choices, {})
-    rows = label_rows(sources, columns, roles.group, str(path), stated_names)
+    rows = label_rows(sources, columns, roles.group, str(path), stated_names, recorded=options.recorded_reading)
     columns = leave_out_persons(columns, rows)  # before anything is sent
     if rows.task.kind == "multilabel":
         rows = keep_all_findings(rows)

@@ -267,6 +267,7 @@ def make_samples(config: Config, split: DataSplit, scaling: Sequence[Tensor] | N
     mean_C, std_C = scaling or (dataset.mean_C, dataset.std_C)
     common = {"mean_C": mean_C, "std_C": std_C, "dtype": getattr(torch, config.dtype), "task": task}
     common |= {"places": dataset.reading.get("places"), "is_clipped": bool(dataset.reading.get("is_robust"))}
+    common["linear"] = dataset.reading.get("linear", ())
     return (
         kind(dataset.inputs_n, task.encoded(dataset.targets_n), augmentation=augmentation, **common),
         kind(dataset.test_inputs_m, task.encoded(dataset.test_targets_m), **common),

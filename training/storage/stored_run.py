@@ -16,6 +16,7 @@ from typing import Any, TypeVar
 
 from decentralized.data.fingerprint import data_differences
 from decentralized.storage.folder_reader import RunFolder
+from decentralized.storage.recorded_columns import add_recorded_reading
 from decentralized.storage.run_files import read_record
 from decentralized.storage.upgrade import read_run_config
 from decentralized.training.core.prepared_job import Execution, Job
@@ -138,7 +139,7 @@ def advise_other_run(config: Config, run_dir: Path) -> str:
 def read_run_record(run_dir: Path) -> dict[str, Any]:
     """Return config.json of a run as today's versions write it. Raises :class:`UsageError` where it is damaged."""
     path = RunFolder(run_dir).config_path
-    record = read_run_config(path)
+    record = add_recorded_reading(path, read_run_config(path))
     try:
         Execution(**record["execution"])
         lengths = [record["config"]["epochs"], *record["config"].get("restarts", ())]
@@ -174,6 +175,7 @@ def use_stored_length(config: C, record: dict[str, Any]) -> C:
     """Return the configuration with the epochs and restarts of a stored run, where it asks for a longer one, and with
     the augmentation that followed from its first length. Numbers that are equal are written as the run has them (10 or
     10.0), since digests tell them apart."""
+    config = dataclasses.replace(config, recorded_reading=tuple(record.get("recorded_reading", ())))
     kind: type[Config] = type(config)
     hints = read_type_hints(kind).items()  # type: ignore[arg-type]
     floats = [name for name, hint in hints if float in (hint, *typing.get_args(hint)) and name in record]

@@ -185,6 +185,10 @@ class DescriptionFlags:
     ignore_columns: tuple[str, ...] = flag(
         (), help="for tables and texts: columns to leave out", when=TABLE_OR_TEXT
     )
+    recorded_reading: tuple[str, ...] = flag(
+        (), help="for tables: the guesses of the older version that began a run. The program sets this, so that the "
+        "run keeps its columns and its split", changes_results=False, marks="job",
+    )
     category_columns: tuple[str, ...] = flag(
         (), help="for tables: columns to read as categories even if they hold numbers, such as postal codes",
         when=TABLE,
