@@ -14,6 +14,7 @@ import torch
 from torch import Tensor
 
 from decentralized.data.core.arrays import Arrays
+from decentralized.data.core.pixel_scales import match_tensor_scales
 from decentralized.utils.errors import UsageError
 
 FORMS = (
@@ -58,6 +59,7 @@ def samples_of(parts: Sequence[Any]) -> tuple[list[Tensor], tuple[str, ...]]:
     dims = {part.dim() for part in tensors}
     if not dims <= {2, 3, 4} or len(dims) > 1:
         raise UsageError(f"inputs differ in shape ({', '.join(str(tuple(part.shape)) for part in tensors)}): {FORMS}.")
+    tensors = match_tensor_scales(tensors)
     if dims == {2}:
         tensors = [part[:, None] for part in tensors]
     if dims == {3} and all(part.dtype == torch.uint8 for part in tensors):  # grey images

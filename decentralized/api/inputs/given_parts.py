@@ -16,6 +16,7 @@ from torch import Tensor
 
 from decentralized.data.annotations.label_lists import are_probabilities
 from decentralized.data.core.file_search import listed
+from decentralized.data.core.pixel_scales import match_pixel_scales
 from decentralized.data.tables.table_files import Table
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.machine import memory
@@ -291,7 +292,10 @@ def _join_values(parts: dict[str, Any], what: str) -> Any:
         raise UsageError(f"X is a DataFrame for only some of {listed(list(parts), 4)}: pass all in the same form.")
     lists = [list_objects(one) for one in values]
     if any(lists) and not has_frames:
-        return [item for one, items in zip(values, lists, strict=True) for item in (items or convert_array(one))]
+        joined = [item for one, items in zip(values, lists, strict=True) for item in (items or convert_array(one))]
+        shapes = set(map(get_shape, joined))
+        are_stackable = what == "X" and len(shapes) == 1 and len(shapes.pop() or ()) > 1
+        return list(_join_arrays(parts, what)) if are_stackable else joined
     return _join_arrays(parts, what)
 
 
@@ -323,6 +327,7 @@ def _join_arrays(parts: dict[str, Any], what: str) -> Any:
             f"{what} of {names[0]} has samples of shape {first.shape[1:]}, but that of {name} {array.shape[1:]}: "
             f"{advise_on_shapes(arrays, 'pass equal shapes')}."
         )
+    arrays = match_pixel_scales(arrays)
     if len({array.dtype == np.uint8 for array in arrays}) > 1 and first.ndim > 2:
         raise UsageError(f"{what} has bytes for only some of {listed(names, 4)}: give all images one scale.")
     if len({array.dtype.kind == "M" for array in arrays}) > 1:
@@ -332,9 +337,13 @@ def _join_arrays(parts: dict[str, Any], what: str) -> Any:
 
 
 def advise_on_shapes(arrays: Sequence[np.ndarray], advice: str) -> str:
-    """Return the advice for parts of different shapes. It is another if one has probabilities and one has classes."""
-    has_probabilities = any(one.ndim == 2 and one.dtype.kind == "f" and are_probabilities(one) for one in arrays)
-    if has_probabilities and any(one.ndim == 1 for one in arrays):
+    """Return the advice for parts of different shapes. It is another if one has classes and one has a column for each."""
+    tables = [one for one in arrays if one.ndim == 2 and one.shape[1] > 1 and one.dtype.kind in "biuf"]
+    if not any(one.ndim == 1 for one in arrays):
+        return advice
+    if any(np.isin(one, (0, 1)).all() and (one.sum(1) == 1).all() for one in tables):
+        return "only one of them is one-hot, so convert that one with .argmax(1)"
+    if any(one.dtype.kind == "f" and are_probabilities(one) for one in tables):
         return f"its rows sum to 1 like probabilities; {ARGMAX}"
     return advice
 

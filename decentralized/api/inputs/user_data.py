@@ -43,6 +43,7 @@ from decentralized.data.columns.row_sources import tabulate_frame
 from decentralized.data.core.arrays import Arrays, Owners, ReadOptions
 from decentralized.data.core.file_search import listed
 from decentralized.data.core.kinds import arrange_channels, describe_samples, quantize_pixels
+from decentralized.data.core.pixel_scales import match_tensor_scales
 from decentralized.data.core.user_arrays import given
 from decentralized.data.labelling.column_roles import RoleRequest, choose_labels, describe_label_choice
 from decentralized.data.readers.feature_table import encode_rows, list_unnamed
@@ -147,6 +148,7 @@ def _read(data: Any, label_column: str | None) -> tuple[Arrays, pd.Index, np.nda
         )
     if 0 in shapes[0]:
         raise UsageError(f"X has the shape {tuple(inputs[0].shape)}, so its samples are empty: {NUMBERS}.")
+    inputs = match_tensor_scales(inputs)
     index, test_index, raw_inputs = gathered.parts[0].names, gathered.parts[-1].names, inputs[-1]
     unchanged = [part.float() if part.dim() == 4 and part.is_floating_point() else part for part in inputs]
     inputs, reading = _scale_images(inputs)
@@ -313,7 +315,7 @@ def _to_tensor(values: Any, name: str = "X") -> Tensor:
     if isinstance(values, Tensor):
         if values.is_complex():
             raise UsageError(f"{name} must be real, not complex: torch.view_as_real makes two numbers of each.")
-        return values.detach().cpu()
+        return _widen_unsigned(values.detach().cpu())
     if isinstance(values, pd.DataFrame):
         words = [str(column) for column, kind in values.dtypes.items() if kind.kind not in "biuf"]
         if words:
@@ -339,7 +341,14 @@ def _to_tensor(values: Any, name: str = "X") -> Tensor:
             raise UnfitInputs(describe_object(values))
         raise UsageError(f"X is {describe_object(values)}, which is not numeric: {NUMBERS}.")
     array = array.astype(np.float64) if array.dtype.kind == "f" else array
-    return torch.from_numpy(np.require(array, requirements=["C", "W"]))  # PyTorch warns of arrays that are read-only
+    array = np.require(array, array.dtype.newbyteorder("="), ["C", "W"])  # PyTorch warns of arrays that are read-only
+    return _widen_unsigned(torch.from_numpy(array))
+
+
+def _widen_unsigned(values: Tensor) -> Tensor:
+    """Return unsigned integers of more than 8 bits as signed ones, since PyTorch can hardly compute with them."""
+    wider = {torch.uint16: torch.int32, torch.uint32: torch.int64, torch.uint64: torch.int64}
+    return values.to(wider.get(values.dtype, values.dtype))
 
 
 def _detach(items: list[Any]) -> list[Any]:
@@ -359,7 +368,23 @@ def _scale_images(parts: Sequence[Tensor]) -> tuple[list[Tensor], dict[str, Any]
     elif low >= 0 and high <= 255 and bool((parts[0] == parts[0].round()).all()):
         low, high = 0.0, 255.0
     reading = Reading(fit="stretch", ground=255).record() | {"range": [low, high]}
+    for part in parts[1:]:
+        _check_range(part, low, high)
     return [part if part.dtype == torch.uint8 else quantize_pixels(part, low, high) for part in parts], reading
+
+
+def _check_range(images: Tensor, low: float, high: float) -> None:
+    """Refuse test images that would lose their content in the range of the training images."""
+    if images.dtype == torch.uint8 or not images.numel():
+        return
+    own_low, own_high = (float(end) for end in images.aminmax())
+    margin = (own_high - own_low) / 10
+    is_outside = (images < low - margin) | (images > high + margin)
+    if 0 < own_high - own_low <= (high - low) / 255 or is_outside.count_nonzero() > images.numel() / 4:
+        raise UsageError(
+            f"the training images range from {low:.4g} to {high:.4g}, but the test images from {own_low:.4g} to "
+            f"{own_high:.4g}: give all images one scale."
+        )
 
 
 def store_inputs(values: Any, input_shape: tuple[int, ...], reading: Mapping[str, Any]) -> Tensor:
@@ -408,6 +433,7 @@ def read_labels(parts: Sequence[Any]) -> tuple[list[Tensor], Task, str | None]:
     classes, fractions are values, several columns of 0 and 1 are findings, or classes where each row has one.
     NaN among them is an unknown finding."""
     arrays = [convert_array(part) for part in parts]
+    arrays = [np.char.decode(part, errors="replace") if part.dtype.kind == "S" else part for part in arrays]
     _check_labels(parts, arrays)
     arrays = [part[:, 0] if part.shape[1:] == (1,) else part for part in arrays]
     both = np.concatenate(arrays)
