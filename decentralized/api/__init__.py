@@ -221,7 +221,7 @@ def settle_columns(gathered: Gathered, settings: dict[str, Any]) -> dict[str, An
     settings = {name: value for name, value in settings.items() if name not in used}
     if not gathered.has_owners or any(settings.get(name) is not None for name in ("partition", "dirichlet", "nonIID")):
         return settings
-    count, workers = len(set(fill_owners(part))), settings.get("num_workers")
+    count, workers = len(set(fill_owners(part)[: len(part.names) - part.val_count])), settings.get("num_workers")
     if isinstance(workers, int) and workers != count:
         raise UsageError(
             f"the data have {count} owners, but workers or the graph say {workers}: remove workers=, or set partition= "

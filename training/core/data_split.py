@@ -164,7 +164,9 @@ def count_workers(config: C) -> C:
         )
     train_ids, _ = split_ids(config, dataset)
     found = set(owners_by_size(dataset.owners.owner_n[train_ids].numpy()))
-    left_out = [name for g, name in enumerate(dataset.owners.names) if g not in found]
+    from decentralized.data.columns.row_parts import NOBODY  # loads pandas
+
+    left_out = [name for g, name in enumerate(dataset.owners.names) if g not in found and name != NOBODY]
     if len(found) == 1:
         what = "time series" if get_reader_name(config.dataset_name) == "timeseries" else "owner"
         name = dataset.owners.names[next(iter(found))]
