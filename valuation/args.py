@@ -39,8 +39,8 @@ class ValuationConfig(Config):
     local_steps: int = flag(1, "graph", "has no effect here; use --local_epochs", check=POSITIVE)
     model: str = flag("mlp", "network", "network to train (docs/manual/networks.md)", choices=NETWORKS)
     partition: str | None = flag(
-        "dirichlet", "partition", "how the training samples are divided among the owners (see python main.py --help)",
-        choices=PARTITIONS,
+        "dirichlet", "partition", "how the training samples are divided among the owners (see python main.py --help). "
+        "With --owner_column, the default is 'natural'", choices=PARTITIONS,
     )
     alpha: float = flag(
         0.5, "partition", "with --partition dirichlet: concentration of the Dirichlet distribution. The smaller it is, "
