@@ -84,6 +84,8 @@ def read_cache(file: Path, files: str) -> tuple[Arrays, dict[str, Any]] | None:
             test_group_m=tensors.get("test_group_m"),
             description=tuple(map(tuple, notes["description"])),
             digest_n=tensors.get("digest_n"),
+            test_digest_m=tensors.get("test_digest_m"),
+            content_s=tensors.get("content_s"),
             copies=copies,
             wordings=json.loads(tensors["wordings"].numpy().tobytes()) if "wordings" in tensors else {},
             has_given_test=notes["has_given_test"],
@@ -116,6 +118,7 @@ def write_cache(file: Path, arrays: Arrays, fingerprint: dict[str, Any], files: 
     tensors = {key: getattr(arrays, key) for key in TENSORS}
     further = {"order_n": arrays.order_n, "val_n": arrays.val_n, "group_n": arrays.group_n}
     further |= {"digest_n": arrays.digest_n, "test_group_m": arrays.test_group_m}
+    further |= {"test_digest_m": arrays.test_digest_m, "content_s": arrays.content_s}
     if arrays.wordings:  # too long for the metadata
         further["wordings"] = torch.frombuffer(bytearray(json.dumps(arrays.wordings).encode()), dtype=torch.uint8)
     if arrays.copies is not None:

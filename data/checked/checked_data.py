@@ -209,6 +209,8 @@ def reorder_samples(data: A, place_n: Tensor, place_m: Tensor) -> A:
         group_n=None if group_s is None else group_s[place_n],
         test_group_m=None if group_s is None else group_s[place_m],
         digest_n=None,  # it served to draw a validation set
+        test_digest_m=None,
+        content_s=None if data.content_s is None else data.content_s[torch.cat([place_n, place_m])],
         has_given_test=True,
     )
 

@@ -27,6 +27,7 @@ class ReadOptions(ReaderFlags):
     - ``language``: whether texts are for a language model, which predicts the next token instead of a class.
     - ``known_columns``: the columns that a model knows if it is trained further.
     - ``may_have_one_class``: whether a team settles the classes, so that one owner's may be few or spelled alike.
+    - ``are_owners_workers``: whether the run divides the samples by their owners, who are then no persons to hold out.
     - ``may_stay_small``: whether square images below ``image_size`` stay as they are, for the network to enlarge.
     - ``checked``: with ``--checked_labels``, the checked label by the source of each row; else None.
     - ``checked_column``: the column of a table that these are from.
@@ -39,6 +40,7 @@ class ReadOptions(ReaderFlags):
     language: bool = False
     known_columns: Sequence[Mapping[str, Any]] = ()
     may_have_one_class: bool = False
+    are_owners_workers: bool = False
     may_stay_small: bool = False
     checked: Mapping[str, str] | None = None
     checked_column: str | None = None
@@ -136,6 +138,9 @@ class Arrays:
     has_given_test: bool = False  # the user's files or objects say which samples are for testing
     checks: Checks | None = None  # of --checked_labels; no reader sets it
     test_group_m: Tensor | None = None  # int64: the groups of the test samples, numbered as in ``group_n``
+    test_digest_m: Tensor | None = None  # int64: as ``digest_n``, where images, clips or texts have persons
+    # int64 [n + m]: only copies share it. It tells them from rows that are equal by chance, and from cut texts.
+    content_s: Tensor | None = None
 
     @property
     def pictures(self) -> bool:

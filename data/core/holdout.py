@@ -15,6 +15,7 @@ from torch import Tensor
 
 from decentralized.data.core.arrays import Arrays
 from decentralized.data.core.digests import separate_equal
+from decentralized.data.core.near_copies import join_pairs
 from decentralized.data.tasks.task import Task
 from decentralized.utils.errors import UsageError
 from decentralized.utils.random import hash64
@@ -58,9 +59,14 @@ def _draw_validation(dataset: Arrays, digest_n: np.ndarray, fraction: float, see
         return draw_groups_by_name(strata_n, digest_n, fraction, seed)
     if not dataset.pictures or dataset.copies is None:
         return draw_by_content(strata_n, digest_n, fraction, seed)
+    # Near copies stay together, and so do the images of a person, which share a digest.
     group_n = dataset.copies.group_n.numpy()
-    alone_n = -1 - np.arange(len(group_n))
-    return draw_by_content(strata_n, digest_n, fraction, seed, np.where(group_n < 0, alone_n, group_n))
+    copy_n = np.unique(np.where(group_n < 0, -1 - np.arange(len(group_n)), group_n), return_inverse=True)[1]
+    _, first_ids, place_n = np.unique(digest_n, return_index=True, return_inverse=True)
+    first_copy_n = copy_n[first_ids[place_n]]
+    is_link_n = first_copy_n != copy_n
+    unit_n = join_pairs(copy_n[is_link_n], first_copy_n[is_link_n], len(copy_n))[copy_n]
+    return draw_by_content(strata_n, digest_n, fraction, seed, unit_n)
 
 
 def choose_strata(task: Task, targets_k: Tensor) -> Tensor:

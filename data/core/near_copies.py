@@ -153,7 +153,7 @@ def _group_sketches(sketches: Sketches, limit: float) -> SimilarImages:
     pairs_2p = torch.from_numpy(np.stack([first_p, second_p]))
     is_slight_p = torch.cat([_is_slight_change(sketches, *pairs) for pairs in pairs_2p.split(PAIRS_AT_ONCE, 1)])
     is_pair_p = is_mutual_p & is_slight_p.numpy()
-    group_d = _join_pairs(first_p[is_pair_p], second_p[is_pair_p], d)
+    group_d = join_pairs(first_p[is_pair_p], second_p[is_pair_p], d)
     return SimilarImages(group_d, distance_dK[:, -1] <= CROWD * farthest)
 
 
@@ -204,7 +204,7 @@ def _divide_into_blocks(values_dF: Tensor, ids: Tensor, repeat: int, depth: int 
         yield from _divide_into_blocks(values_dF, half, repeat, depth + 1)
 
 
-def _join_pairs(first_p: np.ndarray, second_p: np.ndarray, d: int) -> np.ndarray:
+def join_pairs(first_p: np.ndarray, second_p: np.ndarray, d: int) -> np.ndarray:
     """Return a number for each of d images that it shares with all that a chain of pairs leads to."""
     if len(first_p) == 0:
         return np.arange(d)

@@ -17,7 +17,8 @@ LOOKED_AT = 100  # images of a part
 def match_pixel_scales(parts: Sequence[np.ndarray]) -> list[np.ndarray]:
     """Return the parts on the scale of the first, if some range up to 1 and the others up to 255. Return other inputs
     as they are. Raise UsageError if images have two scales whose factor is unknown."""
-    if len(parts) < 2 or any(part.ndim not in (3, 4) or part.dtype.kind not in "iuf" or not part.size for part in parts):
+    may_be_images = all(part.ndim in (3, 4) and part.dtype.kind in "iuf" and part.size for part in parts)
+    if len(parts) < 2 or not may_be_images:
         return list(parts)
     highs = [float(part.max()) for part in parts]
     if min(highs) > 1 or not 2 < max(highs) <= 255 or any(part.min() < 0 for part in parts):

@@ -36,6 +36,7 @@ def labelled_files(path: Path, kind: Kind, label_column: str | None = None, may_
     if not path.is_dir():
         raise UsageError(f"{kind.dataset}: the folder {path} does not exist; {_expected(path, kind)}")
     found = _walk(path, kind)
+    found.beside = list(found.others)
     # The plots of a run would become a class.
     kept, run_notes = leave_out_runs(path, [sample.file for sample in found.samples])
     kept_files = set(kept)

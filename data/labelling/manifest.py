@@ -15,6 +15,7 @@ from dataclasses import replace
 from pathlib import Path
 
 import numpy as np
+import pandas as pd
 import torch
 
 from decentralized.data.core.arrays import Arrays, Owners, ReadOptions
@@ -23,6 +24,7 @@ from decentralized.data.labelling.column_roles import RoleRequest, check_column_
 from decentralized.data.labelling.label_columns import read_classes, read_owners
 from decentralized.data.labelling.label_targets import encode_findings
 from decentralized.data.labelling.manifest_table import COLUMNS, MANIFEST, Row, checked_rows, manifest_of
+from decentralized.data.labelling.sample_details import select_details
 from decentralized.data.labelling.sample_list import Findings, Kind
 from decentralized.data.tables.notation import spell_value
 from decentralized.data.tables.table_files import Table
@@ -31,10 +33,12 @@ from decentralized.data.tasks.task import Task
 from decentralized.utils.errors import UsageError
 
 
-def read_manifest(path: Path, options: ReadOptions, kind: Kind) -> Arrays:
-    """The files that ``path``/manifest.csv names. Raises UsageError, in one line, for a row that cannot be right."""
+def read_manifest(path: Path, options: ReadOptions, kind: Kind) -> tuple[Arrays, pd.DataFrame]:
+    """Return the files that ``path``/manifest.csv names, and their further columns. Raise UsageError, in one line, for
+    a row that cannot be right."""
     table = manifest_of(path / MANIFEST)
     check_column_flags(list(table.cells), options, "owner_column")
+    details = select_details(table.cells, {*COLUMNS, options.owner_column}, options).set_axis(table.line_R)
     if owner := decide_roles([table], RoleRequest("files", options)).owner:
         table = replace(table, cells=table.cells.drop(columns=owner).assign(group=table.cells[owner]))
     table, unlabelled, of_cells = _compare_as_values(table)
@@ -78,13 +82,14 @@ def read_manifest(path: Path, options: ReadOptions, kind: Kind) -> Arrays:
     digest_n = None
     if val_n is None:
         digest_n = torch.from_numpy(kind.digest_files([str(path / row.file) for row in train]))
-    return Arrays(
+    arrays = Arrays(
         decoded.inputs[:n], targets_k[:n], decoded.inputs[n:], targets_k[n:], task, skipped=skipped,
         sources=tuple(displayable(row.file) for row in train), owners=owners,
         notes=tuple(notes), val_n=val_n, has_given_test=True,
         reading=decoded.reading, test_sources=tuple(displayable(row.file) for row in test),
         test_owners=tuple(row.group for row in test) if any(row.group for row in rows) else (), digest_n=digest_n,
     )  # fmt: skip
+    return arrays, details.loc[[row.number for row in rows]]
 
 
 def _compare_as_values(table: Table) -> tuple[Table, list[str], list[str]]:

@@ -14,9 +14,11 @@ from decentralized.utils.errors import UsageError
 
 if TYPE_CHECKING:
     import numpy as np
+    import pandas as pd
 
     from decentralized.data.core.arrays import ReadOptions
     from decentralized.data.core.decoded import Decoded
+    from decentralized.data.core.ties import Ties
 
 
 PARTS = {
@@ -90,7 +92,8 @@ class Sample:
 @dataclass
 class Found:
     """What a folder holds: samples in the order of their ids, and what a run should print. ``target``: the column
-    and the unit of labels that are values. ``is_test_drawn``: nothing says which files are for testing."""
+    and the unit of labels that are values. ``is_test_drawn``: nothing says which files are for testing. ``beside``: all
+    files of other kinds. ``details``: further columns, by the file of each sample. ``ties``: of texts with persons."""
 
     samples: list[Sample]
     others: list[str]
@@ -99,6 +102,9 @@ class Found:
     target: tuple[str, str] | None = None
     is_test_drawn: bool = False
     is_labelled_by_tables: bool = False
+    beside: list[str] = field(default_factory=list)
+    details: pd.DataFrame | None = None
+    ties: Ties | None = None
 
     @property
     def needs_test(self) -> bool:

@@ -8,6 +8,7 @@ from __future__ import annotations
 import os
 from dataclasses import replace
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 import numpy as np
 
@@ -18,6 +19,9 @@ from decentralized.data.labelling.sample_list import Found, Kind, get_stem
 from decentralized.utils.decoding import read_decoded
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.notes import Note, NoteKind, get_fact
+
+if TYPE_CHECKING:
+    from decentralized.data.core.ties import Ties
 
 TEST_SHARE = 0.2  # of each class, where nothing says which files are for testing
 
@@ -101,13 +105,11 @@ def _end(file: str) -> str:
     return os.path.splitext("/".join(file.replace(os.sep, "/").split("/")[-2:]))[0]
 
 
-def draw_test_samples(found: Found, kind: Kind, digest_k: np.ndarray, group_k: np.ndarray | None = None) -> None:
-    """Keep a fifth of each class for testing, by the digest of each sample. A group of copies stays on one side."""
-    from decentralized.data.core.holdout import draw_test_set  # loads PyTorch
-
+def draw_test_samples(found: Found, kind: Kind, ties: Ties) -> None:
+    """Keep a fifth of each class for testing, by the digest of each sample. Tied samples stay on one side."""
     number = {label: i for i, label in enumerate(sorted({sample.label for sample in found.samples}))}
     strata_k = np.array([number[sample.label] for sample in found.samples])
-    is_test_k = draw_test_set(strata_k, digest_k, TEST_SHARE, group_k)
+    is_test_k = ties.draw_test(strata_k, TEST_SHARE)
     pairs = zip(found.samples, is_test_k, strict=True)
     found.samples = [replace(sample, part="test") if is_test else sample for sample, is_test in pairs]
     notes = _say_drawn(found, kind), *_say_untested(found, kind)

@@ -161,7 +161,7 @@ def read_rows_of_files(
     """Return the label and the part ('': none) of each file that a table names, by its stem, or with an ``index`` by
     its path; nothing where it names none. Raises UsageError where the labels are not clear."""
     report = report or TableReport()
-    rows = _find_file_rows(table, stems, label_column, index, report.notes)
+    rows = find_file_rows(table, stems, label_column, index, report.notes)
     if rows is None:
         return {}
 
@@ -236,7 +236,7 @@ def _read_one_column(rows: FileRows, labels: int, report: TableReport) -> dict[s
     return _settle_rows(rows, answers, report)
 
 
-def _find_file_rows(
+def find_file_rows(
     table: Table, stems: set[str], label_column: str | None, index: FileIndex | None, notes: list[str]
 ) -> FileRows | None:
     """Return the rows that name files; None if no column does. Add to the ``notes``."""

@@ -28,8 +28,8 @@ from decentralized.data.core.file_search import displayable
 from decentralized.data.core.held_files import HeldFile
 from decentralized.data.core.kinds import Sequences
 from decentralized.data.core.sample_length import FITTING, choose_length, find_upper_value
-from decentralized.data.labelling.labelled_folder import read_folder
 from decentralized.data.labelling.sample_list import Kind
+from decentralized.data.readers.labelled_folder import read_folder
 from decentralized.data.readers.media_table import read_media_tables
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.machine import memory

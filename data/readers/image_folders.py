@@ -16,11 +16,11 @@ from tqdm import tqdm
 from decentralized.data.core.arrays import Arrays, ReadOptions
 from decentralized.data.core.file_search import files_under, find_files
 from decentralized.data.labelling.folder_layouts import labelled_files
-from decentralized.data.labelling.labelled_folder import arrays_of, read_folder
 from decentralized.data.labelling.sample_list import Kind, Sample
 from decentralized.data.readers.downloads import download_published
 from decentralized.data.readers.file_digests import digest_image_files
 from decentralized.data.readers.image_files import find_pictures, picture_suffixes, read_pictures
+from decentralized.data.readers.labelled_folder import arrays_of, read_folder
 from decentralized.data.readers.media_table import read_media_tables
 from decentralized.data.readers.pixel_table import read_pixel_tables
 from decentralized.utils.decoding import read_decoded

@@ -23,11 +23,12 @@ from decentralized.data.core.file_search import files_under, listed, say_skipped
 from decentralized.data.core.held_files import HeldFile
 from decentralized.data.labelling import label_columns
 from decentralized.data.labelling.column_roles import ColumnRoles, RoleRequest, check_column_flags, decide_roles
-from decentralized.data.labelling.labelled_folder import decode_samples
+from decentralized.data.labelling.sample_details import list_used, select_details
 from decentralized.data.labelling.sample_list import Found, Kind, Sample
 from decentralized.data.labelling.sample_parts import divide
 from decentralized.data.labelling.table_of_files import list_samples, read_label_columns
 from decentralized.data.readers.image_files import PICTURE_FORMATS
+from decentralized.data.readers.labelled_folder import decode_samples
 from decentralized.data.tables.headers import name_table
 from decentralized.data.tables.nested_cells import FEW_CELLS, read_cell
 from decentralized.data.tables.table_files import Table, read_table
@@ -122,8 +123,11 @@ def read_media_tables(path: Path, options: ReadOptions, kind: Kind) -> Arrays | 
     found.samples.sort(key=lambda sample: sample.part == "test")
 
     # 3. Decode the files.
-    arrays = decode_samples(path, found, options, kind)
-    return arrays if roles.owner is None else _add_owners(arrays, sources, roles.owner)
+    cells = cells.set_axis([place for source in sources for place in source.name_rows()])
+    found.details = select_details(cells, {*list_used(roles), *names, roles.owner}, options)
+    if roles.owner is None:
+        return decode_samples(path, found, options, kind)
+    return _add_owners(decode_samples(path, found, options, kind, cells[roles.owner]), cells[roles.owner])
 
 
 def _say_columns(cells: pd.DataFrame, roles: ColumnRoles, kind: Kind) -> str:
@@ -169,10 +173,10 @@ def _add_samples(found: Found, sources: list[Source], request: RoleRequest, rows
     found.skipped += say_skipped(without_label, "without a label", "rows without a label")
 
 
-def _add_owners(arrays: Arrays, sources: Sequence[Source], name: str) -> Arrays:
+def _add_owners(arrays: Arrays, owner_R: pd.Series) -> Arrays:
     """Return the data with the owners that a column names."""
-    owner_R = pd.concat([source.table.cells[name].set_axis(source.name_rows()) for source in sources])
+    column = Column(str(owner_R.name), "owner")
     places = [*arrays.sources, *arrays.test_sources]
     is_test = np.arange(len(places)) >= len(arrays.sources)
-    owners, test_owners, notes = read_owners(Column(name, "owner"), owner_R[places].reset_index(drop=True), is_test)
+    owners, test_owners, notes = read_owners(column, owner_R[places].reset_index(drop=True), is_test)
     return replace(arrays, owners=owners, test_owners=test_owners, notes=(*arrays.notes, *notes))

@@ -23,10 +23,13 @@ from decentralized.data.core.digests import digest_samples
 from decentralized.data.core.file_search import displayable, files_under, say_skipped
 from decentralized.data.core.held_files import HeldFile
 from decentralized.data.core.near_copies import group_images
+from decentralized.data.core.ties import Ties
 from decentralized.data.labelling import sample_list
 from decentralized.data.labelling.column_roles import ColumnRoles, RoleRequest, check_column_flags, decide_roles
 from decentralized.data.labelling.label_columns import read_classes
 from decentralized.data.labelling.part_names import check_part_cells
+from decentralized.data.labelling.sample_details import list_used, select_details
+from decentralized.data.readers.sample_persons import tie_samples
 from decentralized.data.tables.headers import name_table
 from decentralized.data.tables.notation import parse_amounts
 from decentralized.data.tables.table_files import RARE_SUFFIXES, Table, is_table, plain_name, read_table, suffix_of
@@ -76,9 +79,13 @@ def read_pixel_tables(path: Path, options: ReadOptions) -> Arrays | None:
     notes += spelling_notes
     targets_R, task, of_classes = encode_targets(labels_R, [Column(label, "classes")], part_R != "test")
     notes += of_labels + of_classes
+    ties = Ties(digest_R, None if has_given_test else group_images([images], digest_R).group_k)
+    details = select_details(cells, {*list_used(roles), roles.owner}, options)
+    needed = [labels_R] if roles.owner is None else [labels_R, cells[roles.owner].to_numpy()]
+    ties = tie_samples(ties, details, part_R, needed, options)
     if not has_given_test:
-        copy_group_R = group_images([images], digest_R).group_k
-        part_R, drawn = draw_test_rows(part_R, targets_R, None, digest_R, copy_group_R)
+        group_R = ties.person_k if ties.has_groups else None
+        part_R, drawn = draw_test_rows(part_R, targets_R, group_R, ties.digest_k, ties.copy_k)
         notes.append(drawn)
     train, test = torch.from_numpy(part_R != "test"), torch.from_numpy(part_R == "test")
     owners, test_owners = None, tuple[str, ...]()
@@ -87,14 +94,14 @@ def read_pixel_tables(path: Path, options: ReadOptions) -> Arrays | None:
         owner = Column(str(roles.owner), "owner")
         owners, test_owners, owner_notes = read_owners(owner, cells[owner.name], test.numpy())
         notes += owner_notes
-    return Arrays(
+    arrays = Arrays(
         images[train], targets_R[train], images[test], targets_R[test], task, skipped=skipped,
         notes=(f"images are read from the pixels in {displayable(path.name)}", *notes),
         sources=tuple(source_R[train.numpy()]), test_sources=tuple(source_R[test.numpy()]),
         owners=owners, test_owners=test_owners,
-        digest_n=torch.from_numpy(digest_R)[train],
         val_n=torch.from_numpy(part_R == "val")[train] if has_given_validation else None, has_given_test=has_given_test,
     )  # fmt: skip
+    return ties.add_to(arrays, np.argsort(part_R == "test", kind="stable"))
 
 
 def read_pixels(cells: pd.DataFrame, roles: ColumnRoles, source_R: np.ndarray, path: Path) -> torch.Tensor:

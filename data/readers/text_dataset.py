@@ -18,6 +18,7 @@ from decentralized.data.core.digests import digest_contents
 from decentralized.data.core.file_search import displayable, say_skipped
 from decentralized.data.core.kinds import SampleKind
 from decentralized.data.core.sample_length import FITTING, choose_length
+from decentralized.data.core.ties import Ties
 from decentralized.data.labelling.label_targets import encode_labels
 from decentralized.data.labelling.sample_list import Found
 from decentralized.data.readers.file_digests import digest_wording
@@ -56,7 +57,11 @@ def make_samples(found: Found, options: ReadOptions, where: str) -> Arrays:
             f"text: {where} contains no texts to train on{''.join(f'; left out: {note}' for note in skipped)}"
         )
     notes: list[str] = []
+    has_given_test = not found.is_test_drawn
     if options.language:
+        if options.group_column:
+            raise UsageError("--group_column applies to texts with labels: give a language model its own test texts.")
+        has_given_test = any(one.part in ("val", "test") for one in texts)
         texts, notes = _cut_for_testing(texts, options.context)
     if options.tokenizer == LEARNED:
         tokenizer = Tokenizer.learned(_texts_to_learn_from(texts), options.vocabulary)
@@ -68,13 +73,13 @@ def make_samples(found: Found, options: ReadOptions, where: str) -> Arrays:
         arrays = _classes(texts, tokenizer, options, found.target)
     if not options.language and options.tokenizer not in (BYTES, LEARNED):
         arrays = replace(arrays, wordings=_list_wordings(arrays, texts, tokenizer))
-    arrays = replace(arrays, digest_n=torch.from_numpy(_digest_training_texts(arrays, texts, tokenizer)))
     reading = {"kind": "text", "tokenizer": tokenizer.rules, **arrays.reading}
     reading |= {"text_column": options.text_column} if options.text_column else {}
-    return replace(
+    arrays = replace(
         arrays, skipped=tuple(skipped), notes=(*found.notes, *notes, *arrays.notes), vocabulary=tokenizer.size,
-        reading=reading, has_given_test=not options.language and not found.is_test_drawn,
+        reading=reading, has_given_test=has_given_test,
     )  # fmt: skip
+    return _add_digests(arrays, texts, tokenizer, found.ties)
 
 
 def _list_wordings(arrays: Arrays, texts: Sequence[Text], tokenizer: Tokenizer) -> dict[str, str]:
@@ -91,12 +96,19 @@ def _list_wordings(arrays: Arrays, texts: Sequence[Text], tokenizer: Tokenizer) 
     return {name: wording for name, wording in wordings.items() if name not in ambiguous}
 
 
-def _digest_training_texts(arrays: Arrays, texts: Sequence[Text], tokenizer: Tokenizer) -> np.ndarray:
-    """Return the digest of each training sample: of its whole text, or of the tokens of a language model's piece."""
+def _add_digests(arrays: Arrays, texts: Sequence[Text], tokenizer: Tokenizer, ties: Ties | None) -> Arrays:
+    """Return the samples with their digests: of the person, the whole text, or the tokens of a language model's piece.
+    """
     if isinstance(arrays.task, Language):
         pieces_nT = arrays.inputs_n.numpy().astype("<i4", copy=False)
-        return digest_contents(piece_T[piece_T != tokenizer.size - 1].tobytes() for piece_T in pieces_nT)
-    return digest_wording(one.text for one in texts if one.part != "test")
+        digest_n = digest_contents(piece_T[piece_T != tokenizer.size - 1].tobytes() for piece_T in pieces_nT)
+        return replace(arrays, digest_n=torch.from_numpy(digest_n))
+    in_order = sorted(texts, key=lambda one: one.part == "test")
+    content_s = digest_wording(one.text for one in in_order)
+    arrays = replace(arrays, content_s=torch.from_numpy(content_s))
+    if ties is None:
+        return Ties(content_s).add_to(arrays, np.arange(len(content_s)))
+    return ties.add_to(arrays, np.array([one.place for one in in_order]))
 
 
 def _texts_to_learn_from(texts: Sequence[Text]) -> Iterator[str]:

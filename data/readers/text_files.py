@@ -24,6 +24,7 @@ from decentralized.data.columns.description import Choice
 from decentralized.data.columns.targets import read_labels
 from decentralized.data.core.arrays import ReadOptions
 from decentralized.data.core.file_search import ABOUT, displayable, find_files, listed, say_skipped
+from decentralized.data.core.ties import Ties
 from decentralized.data.labelling import label_columns
 from decentralized.data.labelling.column_roles import (
     TEXT_COLUMNS,
@@ -35,11 +36,13 @@ from decentralized.data.labelling.column_roles import (
 from decentralized.data.labelling.folder_layouts import labelled_files
 from decentralized.data.labelling.label_targets import read_flags
 from decentralized.data.labelling.part_names import name_part_folders
+from decentralized.data.labelling.sample_details import join_details, list_used, read_file_details, select_details
 from decentralized.data.labelling.sample_list import PARTS, SUBMISSION, Found, Kind, Sample
 from decentralized.data.labelling.sample_parts import divide, draw_test_samples
 from decentralized.data.labelling.table_of_files import list_samples, read_label_columns
 from decentralized.data.labelling.table_parts import find_table_parts, leave_out_other_splits
 from decentralized.data.readers.file_digests import digest_wording
+from decentralized.data.readers.sample_persons import tie_samples
 from decentralized.data.readers.saved_texts import is_saved_dataset, read_saved_splits
 from decentralized.data.tables.cell_style import USUAL_STYLE, CellStyle
 from decentralized.data.tables.cell_values import are_plain
@@ -82,12 +85,13 @@ ROWS = replace(FILES, one="text", many="texts", test_advice="to choose them, add
 @dataclass(frozen=True)
 class Text(Sample):
     """A text; its ``file`` says where it is from. ``cut``: after so many of its bytes it is for testing. ``value``: its
-    score, where that is to be predicted."""
+    score, where that is to be predicted. ``place``: among the ``Found.ties``."""
 
     text: str = ""
     owner: str = ""
     cut: int | None = None
     value: float = 0.0
+    place: int = 0
 
 
 def read_texts(path: Path, options: ReadOptions) -> Found:
@@ -124,11 +128,13 @@ def read_texts(path: Path, options: ReadOptions) -> Found:
         found.skipped += FILES.say_others(others)
     else:
         found = labelled_files(path, FILES, may_have_one_class=options.may_have_one_class)
+        if (details := read_file_details(path, found, options)) is not None:
+            found.details = details.rename(index=lambda file: _name_source(path, file))
     found = _with_texts(path, found)
     if options.label_kind == "value" and not options.language:
         labels = pd.DataFrame({"label": [one.label for one in found.samples]}, dtype=object)
         _take_scores(found, [Table(path, labels, np.arange(len(labels)), "")], options.label_kind)
-    _draw_test_texts(found, FILES)
+    _draw_test_texts(found, FILES, options)
     return found
 
 
@@ -156,17 +162,32 @@ def _read_tables(path: Path, files: list[Path], options: ReadOptions) -> Found:
     return found
 
 
-def _draw_test_texts(found: Found, kind: Kind) -> None:
-    """Draw the test set where one is needed. Texts that differ only in letter case or spacing stay on one side."""
-    if not found.needs_test:
-        return
+def _draw_test_texts(found: Found, kind: Kind, options: ReadOptions) -> None:
+    """Find the persons, and draw the test set where one is needed. Texts that differ only in letter case or spacing
+    stay on one side."""
     texts = [sample for sample in found.samples if isinstance(sample, Text)]
     empty = [sample for sample in texts if not sample.text.strip()]  # they are left out later
     texts = [sample for sample in texts if sample.text.strip()]
-    if texts:
-        found.samples = list(texts)
-        draw_test_samples(found, kind, digest_wording(sample.text for sample in texts))
-        found.samples += empty
+    if not texts or options.language:
+        return
+    details = None if found.details is None else found.details.loc[[sample.file for sample in texts]]
+    needed = [[sample.label for sample in texts]]
+    if _are_owners_meant(options):
+        needed.append([sample.owner for sample in texts])
+    ties = Ties(digest_wording(sample.text for sample in texts))
+    ties = tie_samples(ties, details, [sample.part for sample in texts], needed, options)
+    if ties.person_k is not None:
+        found.ties = ties
+        texts = [replace(sample, place=k) for k, sample in enumerate(texts)]
+    found.samples = list(texts)
+    if found.needs_test:
+        draw_test_samples(found, kind, ties)
+    found.samples += empty
+
+
+def _are_owners_meant(options: ReadOptions) -> bool:
+    """Return whether the owners count. A column such as author or speaker is otherwise one of persons."""
+    return bool(options.owner_column or options.are_owners_workers)
 
 
 # ---- files -------------------------------------------------------------------------------------------------------
@@ -194,6 +215,10 @@ def _of_owners(path: Path, files: list[str]) -> Found:
     return Found(list(samples), [], list(say_skipped(beside, "beside train", "text files beside train", path)))
 
 
+def _name_source(path: Path, file: str) -> str:
+    return displayable(os.path.relpath(file, path) if path.is_dir() else path.name).replace(os.sep, "/")
+
+
 def _with_texts(path: Path, found: Found) -> Found:
     """The same with what the files hold, without those that are no text. Raises UsageError where half of them are."""
     texts: list[Sample] = []
@@ -205,9 +230,9 @@ def _with_texts(path: Path, found: Found) -> Found:
         except UsageError as error:
             damaged[sample.file] = error
             continue
-        source = displayable(os.path.relpath(sample.file, path) if path.is_dir() else path.name)
+        source = _name_source(path, sample.file)
         owner = sample.owner if isinstance(sample, Text) else ""
-        texts.append(Text(source.replace(os.sep, "/"), displayable(sample.label), sample.part, text=text, owner=owner))
+        texts.append(Text(source, displayable(sample.label), sample.part, text=text, owner=owner))
     if 2 * len(damaged) >= len(found.samples):
         first = next(iter(damaged.values()))
         raise UsageError(f"{len(damaged):,} of {len(found.samples):,} text files cannot be read: {first}")
@@ -239,6 +264,7 @@ def read_rows(
     if not options.language:
         tables = _leave_out_unlabelled_tables(tables, request, found)
     of_labels = []
+    details = []
     for table, part in tables:
         names = list(table.cells)
         place = displayable(os.path.relpath(table.file, path) if path.is_dir() else path.name)
@@ -280,6 +306,8 @@ def read_rows(
                 f"{place}: texts are read from the column {text!r}, not from {listed(unread, most=3)}; --text_column "
                 "chooses another"
             )
+        used = {*list_used(roles), owner if _are_owners_meant(options) else None}
+        details.append(select_details(table.cells, used, options).set_axis(sources))
         table = join_texts(table, text)
         filled = table.cells[text][table.cells[text] != ""].iloc[:SAMPLE]
         if 2 * filled.str.fullmatch(WRAPPED).sum() > len(filled):
@@ -318,7 +346,8 @@ def read_rows(
     if not options.language:
         order = {sample.file: i for i, sample in enumerate(found.samples)}
         divide(path, found, ROWS, by_hand=False, is_of_team=options.may_have_one_class)
-        _draw_test_texts(found, ROWS)
+        found.details = join_details(details, list(order))
+        _draw_test_texts(found, ROWS, options)
         found.samples.sort(key=lambda sample: (sample.part == "test", order[sample.file]))
     return found
 

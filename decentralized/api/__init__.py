@@ -51,8 +51,9 @@ from decentralized.training.storage.run_folder import find_run_folder, lock_run_
 from decentralized.utils.args import Config
 from decentralized.utils.config.data_flags import DescriptionFlags, ReaderFlags
 from decentralized.utils.config.fields import read_type_hints
+from decentralized.utils.config.from_record import read_recorded
 from decentralized.utils.config.named_run import find_record
-from decentralized.utils.config.parser import make_config, read_flags
+from decentralized.utils.config.parser import find_source, make_config, read_flags
 from decentralized.utils.errors import UsageError, unknown_name
 from decentralized.utils.process.progress import say
 from decentralized.utils.registry import DATASETS, NETWORKS, get_reader_name, knows, spell_dataset
@@ -188,6 +189,7 @@ def train_in_folder(config: Config, model: Any, given: GivenData | HeldData | No
 def take_data(data: Any, owners: Any, settings: dict[str, Any]) -> tuple[GivenData | HeldData | None, dict[str, Any]]:
     """Register the data of a program. Return them, and the keywords with those that follow from them."""
     settings, held = dict(settings), None
+    record = find_source(Config, settings)
     is_continued = find_record(Config, settings) is not None
     if data is DIGITS and is_continued:
         return None, settings
@@ -203,7 +205,8 @@ def take_data(data: Any, owners: Any, settings: dict[str, Any]) -> tuple[GivenDa
         held = hold_data(data, settings, (find_start_reading(settings) or {}).get("given"))
     if held is not None and not (isinstance(held, Frames) and takes_as_array(held, settings)):
         return held, settings | {"dataset_name": held.register()} | held.flags
-    given, found = name_data(data, settings)
+    stored = read_recorded(record)["config"] if record else {}
+    given, found = name_data(data, settings, stored)
     if given is not None and isinstance(NETWORKS.get(name := settings.get("model") or "mlp"), str) and not is_own(name):
         check_shape(given)
     return given, {"model": None if is_continued else choose_network(given, settings), **settings, **found}
@@ -236,6 +239,7 @@ def find_options(run: Run) -> ReadOptions:
     options = {name: flags[name] for name in read_type_hints(ReaderFlags) if name in flags}
     if get_reader_name(flags["dataset_name"]) == "text":
         options["tokenizer"] = read_reading(run).get("tokenizer") or rules_of(flags["tokenizer"])
+        options["are_owners_workers"] = flags.get("partition") == "natural"
     is_language = (run.record.get("task") or {}).get("kind") == "language"
     return ReadOptions(**options, seconds=flags["sound_seconds"], language=is_language, progress=False)
 
@@ -338,13 +342,13 @@ def open_folder(folder: Path, given: GivenData | None = None) -> Run:
 def reopen_data(run: Run, data: Any, owners: Any, columns: dict[str, Any]) -> GivenData | None:
     """Register the data of a run again. Raises UsageError where they are others."""
     name, held = run.config["dataset_name"], None
-    flags = {flag: run.config.get(flag) for flag in ("text_column", "sample_rate")} | columns
+    flags = {flag: run.config.get(flag) for flag in ("text_column", "sample_rate", "group_column")} | columns
     if not isinstance(data, str | os.PathLike | Arrays):
         gathered = gather_data(data, owners, flags)
         data = unpack_column(gathered, flags | {"dataset_name": get_reader_name(name)})
         if get_reader_name(name) != name:
             held = hold_data(data, flags | {"dataset_name": get_reader_name(name)}, read_reading(run).get("given"))
-    given, found = name_data(data, flags) if held is None else (None, {"dataset_name": held.register()})
+    given, found = name_data(data, flags, run.config) if held is None else (None, {"dataset_name": held.register()})
     if short(found.get("dataset_name", name)) != short(name):
         has_lost_owners = run.config.get("partition") == "natural" and not getattr(data, "has_owners", True)
         advice = ": pass the same owners= too, if it had some" if has_lost_owners else ""
@@ -384,10 +388,16 @@ def reopen_original_network(run: Run) -> None:
             reopen_same_network(run, network)
 
 
-def name_data(data: Any, settings: dict[str, Any]) -> tuple[GivenData | None, dict[str, Any]]:
-    """Return the data that were given as objects, and the flags that name the data."""
+def name_data(
+    data: Any, settings: dict[str, Any], stored: Mapping[str, Any]
+) -> tuple[GivenData | None, dict[str, Any]]:
+    """Return the data that were given as objects, and the flags that name the data. ``stored``: the settings of the run
+    that is continued, by which its test set was drawn."""
     if not isinstance(data, str | os.PathLike):
-        given = register_data(data, settings.pop("label_column", None))
+        flags = {**stored, **settings}
+        group = None if flags.get("group_column") is None else str(flags["group_column"])
+        options = ReadOptions(group_column=group, separate_tests=flags.get("separate_tests") is not False)
+        given = register_data(data, settings.pop("label_column", None), options)
         return given, {"dataset_name": given.name}
     if knows(DATASETS, str(data)):
         return None, {"dataset_name": data}

@@ -14,6 +14,7 @@ import numpy as np
 import torch
 from torch import Tensor
 
+from decentralized.data.checked.checked_parts import list_groups
 from decentralized.data.columns.row_parts import TEST_SHARE
 from decentralized.data.core.arrays import Arrays, Copies
 from decentralized.data.core.digests import digest_samples
@@ -46,6 +47,9 @@ def divide_samples(
     if not any(get_kind(note) == NoteKind.DRAWN_TEST for note in arrays.notes):
         return arrays, np.arange(n + m)
 
+    if digest_s is None and arrays.digest_n is not None and arrays.test_digest_m is not None:  # persons are named
+        digest_s = torch.cat([arrays.digest_n, arrays.test_digest_m]).numpy()
+        group_s = None if arrays.group_n is None else list_groups(arrays)
     if digest_s is not None:
         unit_s = digest_s  # the samples of a unit stay on one side, and so do the rows that share a digest
     else:
@@ -134,6 +138,8 @@ def move_samples(
         digest_n=torch.from_numpy(digest_s[ids_n]),
         group_n=None if group_s is None else torch.from_numpy(group_s[ids_n]),
         test_group_m=None if group_s is None else torch.from_numpy(group_s[ids_m]),
+        test_digest_m=None,
+        content_s=None if arrays.content_s is None else arrays.content_s[order_s],
         copies=copies,
         owners=None,
         test_owners=(),

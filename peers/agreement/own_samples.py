@@ -28,12 +28,13 @@ from decentralized.data.core.holdout import TooFewSamples
 from decentralized.data.corrections.corrected_data import remove_left_out
 from decentralized.data.corrections.matching import Corrections
 from decentralized.data.fingerprint import take_fingerprint
+from decentralized.data.held_out_copies import leave_out_copies
 from decentralized.data.labelling.label_targets import encode_findings
 from decentralized.data.readers.feature_table import choose_columns, describe_tables
 from decentralized.data.tables.table_files import Table, plain_name
 from decentralized.peers.agreement.own_corrections import correct_own_labels
 from decentralized.peers.agreement.own_parts import OldParts, divide_samples, draw_validation_set
-from decentralized.peers.upgrade import restore_reading
+from decentralized.peers.upgrade import is_older_team, restore_reading
 from decentralized.storage.formats import FORMAT
 from decentralized.training.core.data_split import load_data
 from decentralized.training.core.image_size import choose_image_size, may_choose_size
@@ -118,6 +119,8 @@ def read_own_samples(
     """Return the samples at ``--dataset_path``. Raise UsageError of data that owners cannot agree on.
 
     ``classes``: all that the team allows. ``column_kinds``: what replaces the guesses of some columns."""
+    if is_older_team(team_format):  # its run keeps its split
+        config = replace(config, separate_tests=False)
     try:
         data = read_own_data(config, column_kinds, team_format)
         check_listed_classes(data.arrays, classes)
@@ -143,7 +146,8 @@ def read_own_data(config: Config, column_kinds: Mapping[str, str] | None, team_f
     if config.dataset_name == "table":
         arrays, table, digest = read_own_table(config, column_kinds)
     else:
-        load = partial(load_data, may_have_one_class=True, may_stay_small=False)  # owners need one common size
+        # Owners need one common size. Each is one worker, whatever a column says.
+        load = partial(load_data, may_have_one_class=True, may_stay_small=False, are_owners_workers=False)
         arrays = dataset = load(choose_image_size(config, load))
         digest = digest_json([dataset.fingerprint, restore_reading(dataset.reading, team_format)])
     notes = tuple(note for note in arrays.notes if get_kind(note) != NoteKind.ONE_CLASS)
@@ -179,6 +183,8 @@ def hold_out_samples(data: OwnData, old_parts: OldParts | None) -> OwnSamples:
         part_R[row_m] = "test"
         table = replace(table, rows=replace(table.rows, part_R=part_R), row_n=row_n, row_m=row_m, fitted_rows=row_n)
     train_ids, val_ids = draw_validation_set(arrays, config.val_fraction, seed)
+    if config.separate_tests:
+        arrays, train_ids, val_ids = leave_out_copies(arrays, train_ids, val_ids)
     digest = data.digest if old_parts is None else digest_json([data.digest, arrays.test_sources])
     return OwnSamples(
         config,
@@ -272,6 +278,8 @@ def _read_rows(path: Path, options: ReadOptions, column_kinds: Mapping[str, str]
         digest_n=rows.get_training_digests(),
         group_n=None if rows.group_R is None else torch.from_numpy(rows.group_R[row_n]),
         test_group_m=None if rows.group_R is None else torch.from_numpy(rows.group_R[row_m]),
+        has_given_test=rows.has_given_test,
+        content_s=rows.get_contents(),
     )
     has_persons = roles.group is not None
     stated = frozenset(map(plain_name, stated_names))

@@ -28,6 +28,7 @@ from decentralized.data.corruption import corrupt
 from decentralized.data.dataset_loader import Dataset, load_dataset
 from decentralized.data.duplicates import say_copies
 from decentralized.data.fingerprint import take_fingerprint
+from decentralized.data.held_out_copies import leave_out_copies
 from decentralized.data.partition import owners_by_size, partition
 from decentralized.data.readers.tokens import rules_of
 from decentralized.training.core.fitting_length import fit_lengths
@@ -45,7 +46,7 @@ from decentralized.utils.errors import UsageError, spell_flags
 from decentralized.utils.process.command import compute_once
 from decentralized.utils.process.progress import say_once
 from decentralized.utils.random import derive_seed
-from decentralized.utils.registry import NETWORKS, get_reader_name
+from decentralized.utils.registry import NETWORKS, get_reader_name, is_published_data
 from decentralized.utils.wording import count_noun
 
 C = TypeVar("C", bound=Config)
@@ -83,6 +84,7 @@ def load_data(config: Config, **more: Any) -> Dataset:
     options = {**select_group(config, ReaderFlags), "seconds": config.sound_seconds, **more}
     if get_reader_name(name) == "text":
         options |= {"language": models_language(config.model), "tokenizer": rules_of(config.tokenizer)}
+        options.setdefault("are_owners_workers", config.partition == "natural")
     if (start := find_start(config)) is not None:
         options |= choose_read_options(config, start)
     if options["image_size"] and is_enlarged_by_network(config):
@@ -112,11 +114,18 @@ def read_checked_data(config: Config, options: dict[str, Any]) -> Dataset:
 
 def split_ids(config: Config, dataset: Dataset) -> tuple[Tensor, Tensor]:
     """Return the ids for training (``--max_train`` of them) and for validation."""
+    return choose_samples(config, dataset)[1:]
+
+
+def choose_samples(config: Config, dataset: Dataset) -> tuple[Dataset, Tensor, Tensor]:
+    """Return the data with a note on the samples that are left out, and the ids for training and for validation."""
     train_ids, val_ids = validation_split(dataset, config.val_fraction, derive_seed(config.seed, "split"))
+    if config.separate_tests and not is_published_data(config.dataset_name):  # whose results must stay comparable
+        dataset, train_ids, val_ids = leave_out_copies(dataset, train_ids, val_ids)
     if config.max_train is not None:
         strata_n = dataset.task.strata(dataset.targets_n)
         train_ids = train_ids[subset(strata_n[train_ids], config.max_train, derive_seed(config.seed, "subset"))]
-    return train_ids, val_ids
+    return dataset, train_ids, val_ids
 
 
 def resolve_workers(config: C) -> C:
@@ -181,8 +190,7 @@ def count_workers(config: C) -> C:
 
 def split_data(config: Config) -> DataSplit:
     """Load the data, hold out the validation samples, and split the others over the workers."""
-    dataset = load_data(config)
-    train_ids, val_ids = split_ids(config, dataset)
+    dataset, train_ids, val_ids = choose_samples(config, load_data(config))
     check_inputs_differ(dataset, train_ids)
     owner_n = None if dataset.owners is None else dataset.owners.owner_n[train_ids].numpy()
     options = select_group(config, ShardFlags) | {"min_shard": max(1, config.min_shard)}  # nobody trains on nothing

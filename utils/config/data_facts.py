@@ -12,7 +12,7 @@ from decentralized.utils.errors import UsageError
 from decentralized.utils.process.command import compute_once
 from decentralized.utils.registry import RECOGNITION, is_published_data, is_table_data, load
 
-OWN_DATA = ("table", "text", "imagefolder", "audiofolder")  # with labels, and perhaps with owners
+OWN_DATA = ("table", "text", "imagefolder", "audiofolder", "arrays")  # with labels, and perhaps with owners
 PHOTOGRAPHS = ("cifar10", "cifar100", "svhn", "tinyimagenet")
 
 

@@ -18,7 +18,7 @@ from decentralized.utils.config.fields import (
     flag_group,
 )
 from decentralized.utils.errors import UsageError, name_flag
-from decentralized.utils.registry import get_reader_name, is_table_data
+from decentralized.utils.registry import get_reader_name, is_published_data, is_table_data
 
 AT_HAND = ("digits", "air")
 OF_FILES = ("imagefolder", "audiofolder", "timeseries", "text", "table", "arrays")
@@ -37,6 +37,8 @@ LABELLED = When(
     lambda c: TABLE_OR_TEXT.counts(c) or get_reader_name(c.dataset_name) in ("imagefolder", "audiofolder"),
     "it applies to your own labelled data",
 )
+ARRAY_FILE = When(lambda c: LABELLED.counts(c) or c.dataset_name == "arrays", LABELLED.needs)
+GROUPED = When(lambda c: ARRAY_FILE.counts(c) or c.dataset_name.startswith("data-"), LABELLED.needs)  # a program's
 SOUND = When(lambda c: get_reader_name(c.dataset_name) == "audiofolder", "it applies to audio")
 SMALLEST_IMAGE = 8  # pixels a side: the deepest networks shrink a small image eightfold
 RESIZED = When(lambda c: c.image_size is not None or bool(c.pretrained), "it needs --image_size")
@@ -148,18 +150,19 @@ class TextFlags:
     )
 
 
-@flag_group("data", when=LABELLED)
+@flag_group("data")
 class ColumnFlags:
     """Which columns of a table hold labels and owners."""
 
     label_column: str | None = flag(
         None, help="column that holds the labels: the classes or regression targets to predict (default: a column with "
         "a name such as label). For multi-label targets, give several columns of 1 and 0 as NAME,NAME", metavar="NAME",
+        when=LABELLED,
     )
     owner_column: str | None = flag(
-        None, help="column of a table or of manifest.csv that names the owner of each sample, such as its author. Each "
-        "owner becomes a worker (default for texts with --partition natural: a column with a name such as owner or "
-        "author)", metavar="NAME",
+        None, help="column of a table or of manifest.csv, or array of a .npz file, that names the owner of each "
+        "sample, such as its author. Each owner becomes a worker (default for texts with --partition natural: a column "
+        "with a name such as owner or author)", metavar="NAME", when=ARRAY_FILE,
     )
 
 
@@ -194,8 +197,8 @@ class DescriptionFlags:
         when=TABLE,
     )
     group_column: str | None = flag(
-        None, help="for tables: column that identifies a person or another group of rows. The rows of a group stay "
-        "together when the test and validation sets are drawn", metavar="NAME", when=TABLE,
+        None, help="column, or array of a .npz file, that identifies a person or another group of samples. The samples "
+        "of a group stay together when the test and validation sets are drawn", metavar="NAME", when=GROUPED,
     )
     missing_values: tuple[str, ...] = flag(
         (), help="for tables: cell contents that mean a missing value. They replace the usual list (?, NA, NaN, null "
@@ -204,9 +207,20 @@ class DescriptionFlags:
     )
 
 
+@flag_group("data")
+class LeakFlags:
+    """What keeps the held-out samples apart from the training."""
+
+    separate_tests: bool = flag(
+        True, help="do not train on exact copies of test and validation samples, and keep the images, clips or texts "
+        "of one person on one side of a drawn split",
+        when=When(lambda c: not is_published_data(c.dataset_name) and not SERIES.counts(c), LABELLED.needs),
+    )
+
+
 class ReaderFlags(
     FileFlags, WindowFlags, SeriesTableFlags, NotationFlags, AudioFlags, TextFlags, ColumnFlags, TargetFlags,
-    DescriptionFlags,
+    DescriptionFlags, LeakFlags,
 ):  # fmt: skip
     """What readers get as ``ReadOptions``: a flag of these groups reaches them under its name."""
 

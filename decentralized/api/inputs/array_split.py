@@ -1,4 +1,4 @@
-"""Draw the test set of arrays, so that copies, and the persons of a DataFrame, stay on one side.
+"""Draw the test set of arrays, so that copies, and the persons that a column names, stay on one side.
 
 Arrays without such samples are drawn by the place of each sample.
 
@@ -20,6 +20,7 @@ from decentralized.data.columns.row_digests import read_content
 from decentralized.data.columns.row_parts import TEST_SHARE, draw_test_rows
 from decentralized.data.core.digests import digest_samples, separate_equal
 from decentralized.data.core.holdout import split_validation
+from decentralized.data.core.ties import Ties
 from decentralized.data.tables.table_files import Table
 
 MOST_FEATURES = 100  # wider samples are not equal by chance
@@ -33,7 +34,7 @@ def relate_samples(
     if names and len(set(names)) == len(names):
         related = _relate_frame(pd.DataFrame(inputs_k.double().numpy(), columns=names), class_k, owner_k)
     else:
-        related = _relate_arrays(inputs_k)
+        related = relate_arrays(inputs_k)
     return related if len(np.unique(related.digest_R)) < len(inputs_k) else None
 
 
@@ -51,7 +52,7 @@ def _relate_frame(frame: pd.DataFrame, class_k: np.ndarray | None, owner_k: np.n
     return relate_rows(tables, columns, content, row_k, part_k, class_k, group=None, stated_features=())
 
 
-def _relate_arrays(inputs_k: Tensor) -> RelatedRows:
+def relate_arrays(inputs_k: Tensor) -> RelatedRows:
     """Return the copies among samples of any shape."""
     inputs_kF = inputs_k.reshape(len(inputs_k), -1)
     if inputs_kF.dtype == torch.bfloat16:  # which NumPy lacks
@@ -64,9 +65,13 @@ def _relate_arrays(inputs_k: Tensor) -> RelatedRows:
     return RelatedRows(digest_k, group_R=None, name_R=None, column=None, person_columns=(), notes=notes)
 
 
-def draw_test_samples(strata_k: Tensor, related: RelatedRows | None) -> tuple[Tensor, Tensor]:
+def draw_test_samples(strata_k: Tensor, related: RelatedRows | None, ties: Ties | None) -> tuple[Tensor, Tensor]:
     """Return the sorted ids of the training and of the test samples."""
-    if related is None:
+    if ties is not None:
+        is_test_k = ties.draw_test(strata_k.numpy(), TEST_SHARE)
+    elif related is not None:
+        part_k = np.full(len(strata_k), "train", object)
+        is_test_k = draw_test_rows(part_k, strata_k, related.group_R, related.digest_R)[0] == "test"
+    else:
         return split_validation(strata_k, TEST_SHARE, seed=0)
-    part_k, _ = draw_test_rows(np.full(len(strata_k), "train", object), strata_k, related.group_R, related.digest_R)
-    return torch.from_numpy(np.flatnonzero(part_k == "train")), torch.from_numpy(np.flatnonzero(part_k == "test"))
+    return torch.from_numpy(np.flatnonzero(~is_test_k)), torch.from_numpy(np.flatnonzero(is_test_k))

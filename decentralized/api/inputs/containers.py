@@ -46,6 +46,7 @@ from decentralized.data.labelling.column_roles import LABEL_NAMES, TEXT_COLUMNS,
 from decentralized.data.labelling.folder_layouts import labelled_files
 from decentralized.data.labelling.manifest_table import MANIFEST
 from decentralized.data.labelling.part_names import VALIDATION_AS_TEST, name_part_keys, say_parts
+from decentralized.data.labelling.sample_details import read_file_details
 from decentralized.data.labelling.sample_list import Kind
 from decentralized.data.labelling.sample_parts import draw_test_by_name
 from decentralized.data.readers.audio import AUDIO
@@ -89,6 +90,8 @@ def _mark_validation(names: pd.Index) -> pd.Index:
 
 def _read_splits(data: Any, flags: Flags, notes: list[str]) -> Splits:
     """Return the parts of any form of data."""
+    if isinstance(data, Part):
+        return {"train": data}
     if isinstance(data, str | os.PathLike):
         return _read_path(Path(data).expanduser(), flags, notes)
     if isinstance(data, Mapping) and data:
@@ -290,7 +293,7 @@ def _read_path(path: Path, flags: Flags, notes: list[str]) -> Splits:
     kind = {IMAGES.dataset: IMAGES, AUDIO.dataset: AUDIO}.get(reader)
     splits: Splits = {}
     if kind is not None and path.is_dir() and not (path / MANIFEST).exists():
-        splits = _read_class_folders(path, kind, label, notes)
+        splits = _read_class_folders(path, kind, flags, notes)
     elif reader in ("table", "timeseries") or (reader == "text" and not _has_text_files(path)):
         splits = _read_tables(path, label, notes)
     if "train" not in splits:
@@ -298,9 +301,11 @@ def _read_path(path: Path, flags: Flags, notes: list[str]) -> Splits:
     return splits
 
 
-def _read_class_folders(path: Path, kind: Kind, label: str | None, notes: list[str]) -> Splits:
+def _read_class_folders(path: Path, kind: Kind, flags: Flags, notes: list[str]) -> Splits:
     """Return the paths of the images or clips in class folders, with their labels."""
-    found = labelled_files(path, kind, label)
+    options = ReadOptions(label_column=flags.get("label_column"), group_column=flags.get("group_column"))
+    found = labelled_files(path, kind, options.label_column)
+    details = read_file_details(path, found, options)
     if found.needs_test:  # A run finds its data by a name that includes this draw. It then draws again, by content.
         draw_test_by_name(path, found, kind)
     notes += found.notes
@@ -311,6 +316,8 @@ def _read_class_folders(path: Path, kind: Kind, label: str | None, notes: list[s
         names = [os.path.relpath(sample.file, path) for sample in samples]
         files = pd.Series([sample.file for sample in samples], names)
         splits[split] = make_part(files, [sample.label for sample in samples])
+        if details is not None:
+            splits[split] = replace(splits[split], details=details.loc[files])
     if found.is_test_drawn and "test" in splits:
         drawn_from = frozenset(os.path.abspath(sample.file) for sample in found.samples)
         splits["test"] = replace(splits["test"], drawn_from=drawn_from)

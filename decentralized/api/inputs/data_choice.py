@@ -80,14 +80,15 @@ def unpack_column(gathered: Gathered, flags: Mapping[str, Any]) -> Gathered:
             fields["label"] = part.labels
         chosen = choose_fields(fields, flags, notes, large=list(map(str, input_names)))
         owners = part.owners if chosen.owners is None else chosen.owners
-        parts.append(replace(part, inputs=chosen.inputs, labels=chosen.labels, owners=owners))
+        parts.append(replace(part, inputs=chosen.inputs, labels=chosen.labels, owners=owners, details=chosen.details))
     return Gathered(parts, list(dict.fromkeys(notes)))
 
 
 def _find_input_columns(frame: pd.DataFrame, flags: Mapping[str, Any]) -> list[Any]:
     """Return the names of the columns of images. Arrays and paths of media count too, but only where their column is
     the only one beside labels and owners. Paths also count beside ignored columns, or if their reader is named."""
-    reserved_names = {*LABEL_NAMES, str(flags.get("label_column")).lower(), str(flags.get("owner_column")).lower()}
+    reserved_names = {str(flags.get(name)).lower() for name in ("label_column", "owner_column", "group_column")}
+    reserved_names |= set(LABEL_NAMES)
     columns = {name: column for name, column in frame.items() if str(name).lower() not in reserved_names}
     image_names = [name for name, column in columns.items() if isinstance(column.iloc[0], Image.Image)]
     image_names += [name for name, column in columns.items() if _is_file(column.iloc[0])]

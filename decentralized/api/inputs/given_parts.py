@@ -15,8 +15,11 @@ from scipy import sparse
 from torch import Tensor
 
 from decentralized.data.annotations.label_lists import are_probabilities
+from decentralized.data.columns.row_sources import tabulate_frame
+from decentralized.data.core.arrays import ReadOptions
 from decentralized.data.core.file_search import listed
 from decentralized.data.core.pixel_scales import match_pixel_scales
+from decentralized.data.labelling.sample_details import select_details
 from decentralized.data.tables.table_files import Table
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.machine import memory
@@ -57,7 +60,8 @@ class Part:
     cells the DataFrame has; ``input_field``: which of several named items the inputs are; ``owner_order``: the owners
     as workers, where the program has implied an order; ``drawn_from``: all files of the folders from which these test
     samples were drawn by their place; ``label_column``: where a Dataset's labels are in the DataFrame;
-    ``balanced_count``: how many samples come from a sampler that balances the classes."""
+    ``balanced_count``: how many samples come from a sampler that balances the classes; ``details``: further
+    columns of images, clips or arrays, which may name persons."""
 
     inputs: Any
     labels: Any
@@ -71,6 +75,7 @@ class Part:
     label_column: str | None = None
     numberings: tuple[Numbering, ...] = ()
     balanced_count: int = 0
+    details: pd.DataFrame | None = None
 
     def list_splits(self, name: str) -> list[str]:
         """Return what each sample is for, in a part of this name."""
@@ -108,6 +113,11 @@ class Gathered:
     def list_owners(self) -> list[str]:
         """Return the owner of each sample of all parts; '' where it is unknown."""
         return [str(one) for part in self.parts for one in fill_owners(part)]
+
+    def list_details(self, options: ReadOptions) -> pd.DataFrame | None:
+        """Return the further columns of the samples of all parts as text, or None if there are none."""
+        details = _join_details(self.parts)
+        return None if details is None else select_details(tabulate_frame(details).cells, (), options)
 
     def name_samples(self) -> list[str]:
         """Return what the records of a run call each sample of all parts; no two are alike."""
@@ -276,7 +286,16 @@ def join_parts(parts: dict[str, Part]) -> Part:
         owners=np.concatenate([fill_owners(part) for part in all_parts]) if has_owners else None,
         drawn_from=first.drawn_from.union(*(part.drawn_from for part in others)),
         numberings=numberings, balanced_count=sum(part.balanced_count for part in all_parts),
+        details=_join_details(all_parts),
     )  # fmt: skip
+
+
+def _join_details(parts: Sequence[Part]) -> pd.DataFrame | None:
+    """Return the further columns of several parts, with empty cells where a part lacks them."""
+    if all(part.details is None for part in parts):
+        return None
+    frames = [pd.DataFrame(index=range(len(part.names))) if part.details is None else part.details for part in parts]
+    return pd.concat(frames, ignore_index=True)
 
 
 def _join_values(parts: dict[str, Any], what: str) -> Any:
@@ -337,7 +356,7 @@ def _join_arrays(parts: dict[str, Any], what: str) -> Any:
 
 
 def advise_on_shapes(arrays: Sequence[np.ndarray], advice: str) -> str:
-    """Return the advice for parts of different shapes. It is another if one has classes and one has a column for each."""
+    """Return the advice for parts of different shapes. It is another if one has classes and one a column for each."""
     tables = [one for one in arrays if one.ndim == 2 and one.shape[1] > 1 and one.dtype.kind in "biuf"]
     if not any(one.ndim == 1 for one in arrays):
         return advice

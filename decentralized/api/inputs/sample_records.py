@@ -245,7 +245,8 @@ def choose_fields(
 
     owner = _find_field(fields, flags.get("owner_column"), "owner_column")
     ignored = list_ignored(flags)
-    names = [name for name in fields if name not in ignored and name != owner]
+    group = str(flags.get("group_column"))
+    names = [name for name in fields if name not in ignored and name not in (owner, group)]
     label = _find_field(fields, flags.get("label_column"), "label_column")
     has_index = is_tuple and label != "0" and _has_leading_index(fields, names, has_labels)
     if has_index:
@@ -267,7 +268,9 @@ def choose_fields(
     part = make_part(inputs, labels)
     owners = None if owner is None else name_owners(_read_cells(fields[owner]))
     is_found_anew = has_index and not ignored  # new inputs may come without an index
-    return replace(part, owners=owners, input_field=None if is_found_anew else input_field)
+    further = [name for name in fields if name == group or name not in (*large, input_field, label, owner)]
+    details = pd.DataFrame({name: list(_read_cells(fields[name])) for name in further}) if further else None
+    return replace(part, owners=owners, input_field=None if is_found_anew else input_field, details=details)
 
 
 def _has_leading_index(fields: Fields, names: list[str], has_labels: bool) -> bool:

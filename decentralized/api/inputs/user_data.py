@@ -17,7 +17,7 @@ import pandas as pd
 import torch
 from torch import Tensor
 
-from decentralized.api.inputs.array_split import draw_test_samples, relate_samples
+from decentralized.api.inputs.array_split import draw_test_samples, relate_arrays, relate_samples
 from decentralized.api.inputs.containers import gather_data
 from decentralized.api.inputs.given_labels import NO_LABEL, guess_frame_label, settle_classes
 from decentralized.api.inputs.given_parts import (
@@ -44,10 +44,12 @@ from decentralized.data.core.arrays import Arrays, Owners, ReadOptions
 from decentralized.data.core.file_search import listed
 from decentralized.data.core.kinds import arrange_channels, describe_samples, quantize_pixels
 from decentralized.data.core.pixel_scales import match_tensor_scales
+from decentralized.data.core.ties import Ties
 from decentralized.data.core.user_arrays import given
 from decentralized.data.labelling.column_roles import RoleRequest, choose_labels, describe_label_choice
 from decentralized.data.readers.feature_table import encode_rows, list_unnamed
 from decentralized.data.readers.image_files import Reading
+from decentralized.data.readers.sample_persons import tie_samples
 from decentralized.data.readers.tokens import Tokenizer
 from decentralized.data.tables.cell_style import recall_style
 from decentralized.data.tables.table_files import plain_name
@@ -106,9 +108,9 @@ class GivenData:
         return "gru" if len(shape) == 2 and min(shape) < SMALLEST_IMAGE else None
 
 
-def read_data(data: Any, label_column: str | None = None) -> GivenData:
+def read_data(data: Any, label_column: str | None = None, options: ReadOptions | None = None) -> GivenData:
     """Make a data set of what a program passes. Raises UsageError where that is not possible."""
-    arrays, index, rows, test_index = _read(data, label_column)
+    arrays, index, rows, test_index = _read(data, label_column, options or ReadOptions())
     tensors = {"inputs": arrays.inputs_n, "targets": arrays.targets_n}
     tensors |= {"test_inputs": arrays.test_inputs_m, "test_targets": arrays.test_targets_m}
     content: list[Any] = [digest_tensors(tensors), arrays.task.record(), arrays.reading]
@@ -120,17 +122,19 @@ def read_data(data: Any, label_column: str | None = None) -> GivenData:
     return GivenData(name, arrays, index, rows, test_index, input_field, str(label_column or ""), class_numbers)
 
 
-def register_data(data: Any, label_column: str | None = None) -> GivenData:
+def register_data(data: Any, label_column: str | None = None, options: ReadOptions | None = None) -> GivenData:
     """Make a data set of what a program passes, and register it under its name."""
-    samples = read_data(data, label_column)
+    samples = read_data(data, label_column, options)
     register_entry(DATASETS, samples.name, lambda path, options: samples.choose_fit(options))
     return samples
 
 
-def _read(data: Any, label_column: str | None) -> tuple[Arrays, pd.Index, np.ndarray, pd.Index]:
+def _read(data: Any, label_column: str | None, options: ReadOptions) -> tuple[Arrays, pd.Index, np.ndarray, pd.Index]:
     """Return the data set, the names of the given samples, which of them each training sample is, and the names of the
     test samples."""
     if isinstance(data, Arrays):
+        if options.group_column:
+            raise UsageError("group_column= needs samples with such an item: an Arrays object has group_n instead.")
         data = given(data)
         count = len(data.targets_n)
         return data, pd.RangeIndex(count), np.arange(count), pd.RangeIndex(len(data.test_targets_m))
@@ -161,14 +165,15 @@ def _read(data: Any, label_column: str | None) -> tuple[Arrays, pd.Index, np.nda
         rows, test_rows = kept[0], len(index) + kept[-1]
         test_index, raw_inputs = test_index[kept[-1]], raw_inputs[kept[-1]]
     owner_k = np.array(gathered.list_owners(), object) if gathered.has_owners else None
+    ties = _tie_persons(gathered, inputs[0], [rows, test_rows][: len(inputs)], targets, task, options)
     related = None
     train_ids, test_ids = torch.arange(len(rows)), None
-    if len(rows) and not gathered.parts[0].val_count:  # otherwise nothing is drawn
+    if len(rows) and ties is None and not gathered.parts[0].val_count:  # otherwise nothing is drawn
         class_n = targets[0].numpy() if task.one_class else None
         owner_n = None if owner_k is None else owner_k[rows]
         related = relate_samples(inputs[0], columns.get("columns"), class_n, owner_n)
     if len(inputs) == 1:
-        train_ids, test_ids = draw_test_samples(task.strata(shape_targets(targets[0], task)), related)
+        train_ids, test_ids = draw_test_samples(task.strata(shape_targets(targets[0], task)), related, ties)
         inputs, targets = [inputs[0][train_ids], inputs[0][test_ids]], [targets[0][train_ids], targets[0][test_ids]]
         rows, test_rows = rows[train_ids.numpy()], rows[test_ids.numpy()]
         test_index = index[test_rows]
@@ -191,11 +196,32 @@ def _read(data: Any, label_column: str | None) -> tuple[Arrays, pd.Index, np.nda
     if related is not None and related.group_R is not None and test_ids is not None:
         group_k = torch.tensor(related.group_R)
         arrays = replace(arrays, group_n=group_k[train_ids], test_group_m=group_k[test_ids])
+    if ties is not None:
+        place_s = torch.arange(len(rows) + len(test_rows)) if test_ids is None else torch.cat([train_ids, test_ids])
+        arrays = ties.add_to(arrays, place_s.numpy())
     if owner_k is not None:
         arrays = replace(
             arrays, owners=find_owners(owner_k[rows], owner_k[test_rows]), test_owners=tuple(owner_k[test_rows])
         )
     return order_owners(arrays, gathered.owner_order), index, rows, test_index
+
+
+def _tie_persons(
+    gathered: Gathered, inputs_n: Tensor, rows: list[np.ndarray], targets: list[Tensor], task: Task,
+    options: ReadOptions,
+) -> Ties | None:  # fmt: skip
+    """Return the ties of persons among these ``rows`` of each part, or None if nothing names any."""
+    details = gathered.list_details(options)
+    if not len(inputs_n) or (details is None and not options.group_column):
+        return None
+    row_s = np.concatenate(rows)
+    needed = [np.array(gathered.list_owners(), object)[row_s]]
+    if task.one_class:
+        needed.append(torch.cat(targets).numpy())
+    part_s = np.array(gathered.list_splits(), object)[row_s]
+    ties = Ties(relate_arrays(inputs_n).digest_R)
+    ties = tie_samples(ties, None if details is None else details.iloc[row_s], part_s, needed, options)
+    return None if ties.person_k is None else ties
 
 
 def _select_rows(parts: Sequence[Tensor], kept: Sequence[np.ndarray]) -> list[Tensor]:

@@ -20,14 +20,15 @@ from decentralized.api.inputs.held_data import HeldData
 from decentralized.api.inputs.user_data import find_owners, read_labels, shape_targets
 from decentralized.data.core.arrays import Arrays, ReadOptions
 from decentralized.data.core.held_files import HeldFile, read_content
-from decentralized.data.core.holdout import draw_by_content
 from decentralized.data.core.near_copies import group_if_images
+from decentralized.data.core.ties import Ties
 from decentralized.data.labelling.sample_list import Kind
 from decentralized.data.labelling.sample_parts import TEST_SHARE
 from decentralized.data.readers.audio import AUDIO, RATE
 from decentralized.data.readers.feature_table import TableData
 from decentralized.data.readers.image_files import PICTURE_FORMATS
 from decentralized.data.readers.image_folders import IMAGES
+from decentralized.data.readers.sample_persons import tie_samples
 from decentralized.data.tasks.classification import Classification
 from decentralized.data.tasks.task import Task
 from decentralized.utils.errors import UsageError
@@ -81,13 +82,21 @@ class Media(HeldData):
         inputs_k = decoded.inputs
 
         # 3. Draw test samples by their content, and move them to the end.
-        digest_k = self.kind.digest_files(decoded.kept(files))
-        if (split_k[kept_k] == "").any():
-            split_k[self._draw_test(kept_k, split_k, strata_k.numpy(), digest_k, inputs_k)] = "test"
+        is_free_k = split_k[kept_k] == ""
+        ties = Ties(self.kind.digest_files(decoded.kept(files)), group_if_images(inputs_k) if is_free_k.any() else None)
+        details = self.gathered.list_details(options)
+        owner_k = np.array(self.gathered.list_owners(), object)[kept_k]
+        needed = [strata_k.numpy()[kept_k], owner_k]
+        ties = tie_samples(ties, None if details is None else details.iloc[kept_k], split_k[kept_k], needed, options)
+        test_last_k = np.arange(len(kept_k))
+        if is_free_k.any():
+            strata = strata_k.numpy()[kept_k]
+            if has_test_part:  # each owner's folder gives a fifth of each class
+                strata = np.unique(owner_k, return_inverse=True)[1] * (strata.max() + 1) + strata
+            split_k[kept_k[is_free_k][ties.draw_test(strata, TEST_SHARE, is_free_k)]] = "test"
             test_last_k = np.argsort(split_k[kept_k] == "test", kind="stable")
             kept_k = kept_k[test_last_k]
             inputs_k = inputs_k[test_last_k]
-            digest_k = digest_k[test_last_k]
         notes = [] if has_test_part else [self._describe_drawn_test(split_k)]
 
         # 4. Cut everything into the n training and validation samples and the m test samples.
@@ -106,10 +115,9 @@ class Media(HeldData):
             test_sources=tuple(names[k] for k in rows_m),
             val_n=is_val_n if is_val_n.any() else None,
             reading={**decoded.reading, "labels": self._label_type},
-            digest_n=torch.from_numpy(digest_k[:n]),
             has_given_test=has_test_part and not drawn_from,
         )
-        return TableData(self._add_owners(arrays, rows_n, rows_m), rows_n, rows_m)
+        return TableData(self._add_owners(ties.add_to(arrays, test_last_k), rows_n, rows_m), rows_n, rows_m)
 
     def _order_samples(self) -> tuple[Task, torch.Tensor, np.ndarray]:
         """Return the task, the targets and the order of the samples as class folders would give them: sorted by the
@@ -138,19 +146,6 @@ class Media(HeldData):
         owner_k = np.array(self.gathered.list_owners(), object)
         owners = find_owners(owner_k[rows_n], owner_k[rows_m])
         return replace(arrays, owners=owners, test_owners=tuple(owner_k[rows_m]))
-
-    def _draw_test(
-        self, rows_k: np.ndarray, splits: np.ndarray, strata: np.ndarray, digest_k: np.ndarray, inputs_k: torch.Tensor
-    ) -> np.ndarray:
-        """Return the test samples among those without a part. ``rows_k``: which given sample each decoded one is."""
-        if len(self.gathered.parts) > 1:  # each owner's folder gives a fifth of each class
-            owners = np.unique(self.gathered.list_owners(), return_inverse=True)[1]
-            strata = owners * (strata.max() + 1) + strata
-        is_free_k = splits[rows_k] == ""
-        group_k = group_if_images(inputs_k)
-        groups = None if group_k is None else group_k[is_free_k]
-        free_rows = rows_k[is_free_k]
-        return np.asarray(free_rows[draw_by_content(strata[free_rows], digest_k[is_free_k], TEST_SHARE, 0, groups)])
 
 
 class Pictures(Media):

@@ -75,8 +75,8 @@ class Texts(HeldData):
         tables, _ = read_exports([self._tables[0][0]], options)
         roles = decide_roles(tables, RoleRequest("texts", options))
         labels = [name for name in roles.labels if name in frame]
-        text = options.text_column or find_text_column(frame, *labels, options.owner_column) or self._text
-        options = replace(options, text_column=text)
+        text = options.text_column or find_text_column(frame, *labels, options.owner_column, options.group_column)
+        options = replace(options, text_column=text or self._text)
         has_only_texts = frame.shape[1] == (2 if self.gathered.has_owners else 1)
         if not labels and not options.language and has_only_texts:
             raise UsageError("the texts have no labels: pass (texts, labels), or model='gpt' for a language model.")
@@ -105,8 +105,8 @@ def fill_missing_owners(samples: list[Sample]) -> list[Sample]:
 
 def describe_unused_columns(frame: pd.DataFrame, roles: ColumnRoles, options: ReadOptions) -> list[str]:
     """Return a note on the columns that are neither texts, labels, owners nor parts. Unlabelled texts get none."""
-    used = {plain_name(name) for name in (options.text_column, roles.owner, *roles.labels, *PART_COLUMNS) if name}
-    used |= set(map(plain_name, (*roles.bookkeeping, *roles.ignored)))
+    used = {plain_name(name) for name in (options.text_column, roles.owner, roles.group, *roles.labels) if name}
+    used |= set(map(plain_name, (*PART_COLUMNS, *roles.bookkeeping, *roles.ignored)))
     unused = [name for name in frame if plain_name(name) not in used] if roles.labels else []
     if not unused:
         return []
@@ -157,7 +157,7 @@ def are_texts(inputs: Any, flags: Mapping[str, Any]) -> bool:
         return are_words(list_objects(inputs))
     if flags.get("text_column"):
         return not all(kind.kind in "biuf" for kind in inputs.dtypes)
-    if any(flags.get(name) for name in ("columns", "ignore_columns", "category_columns", "group_column")):
+    if any(flags.get(name) for name in ("columns", "ignore_columns", "category_columns")):
         return False
     labels = str(flags.get("label_column") or "").split(",")
-    return find_text_column(inputs, *labels, flags.get("owner_column")) is not None
+    return find_text_column(inputs, *labels, flags.get("owner_column"), flags.get("group_column")) is not None

@@ -11,6 +11,7 @@ from dataclasses import replace
 from pathlib import Path
 
 import numpy as np
+import pandas as pd
 import torch
 
 from decentralized.data.core.arrays import Arrays, ReadOptions
@@ -18,12 +19,15 @@ from decentralized.data.core.decoded import Decoded
 from decentralized.data.core.file_search import displayable
 from decentralized.data.core.held_files import HeldFile
 from decentralized.data.core.near_copies import group_if_images
+from decentralized.data.core.ties import Ties
 from decentralized.data.labelling.folder_layouts import labelled_files
 from decentralized.data.labelling.label_targets import encode_labels
 from decentralized.data.labelling.manifest import read_manifest
 from decentralized.data.labelling.manifest_table import MANIFEST
+from decentralized.data.labelling.sample_details import read_file_details
 from decentralized.data.labelling.sample_list import Found, Kind, Sample
 from decentralized.data.labelling.sample_parts import draw_test_samples
+from decentralized.data.readers.sample_persons import tie_samples
 from decentralized.utils.errors import UsageError
 
 
@@ -31,13 +35,28 @@ def read_folder(path: Path, options: ReadOptions, kind: Kind) -> Arrays:
     """The files that ``path``/manifest.csv names, or else those that have a label by where they lie or what they are
     called (:mod:`data.labelling.folder_layouts`)."""
     if os.path.lexists(path / MANIFEST):
-        return read_manifest(path, options, kind)
+        return _tie_manifest(*read_manifest(path, options, kind), options)
     found = labelled_files(path, kind, options.label_column, options.may_have_one_class)
+    found.details = read_file_details(path, found, options)
     return decode_samples(path, found, options, kind)
 
 
-def decode_samples(path: Path, found: Found, options: ReadOptions, kind: Kind) -> Arrays:
-    """Decode files with their labels and parts, those for testing last, and draw a test set if there is none."""
+def _tie_manifest(arrays: Arrays, details: pd.DataFrame, options: ReadOptions) -> Arrays:
+    """Return the samples of a manifest with the persons that its further columns name."""
+    n, m = len(arrays.targets_n), len(arrays.test_targets_m)
+    part_k = ["train"] * n + ["test"] * m
+    needed = [arrays.task.strata(torch.cat([arrays.targets_n, arrays.test_targets_m])).numpy()]
+    if arrays.owners is not None:
+        needed.append(np.concatenate([arrays.owners.owner_n.numpy(), np.full(m, -1)]))
+    digest_n = np.arange(n) if arrays.digest_n is None else arrays.digest_n.numpy()
+    return tie_samples(Ties(digest_n), details, part_k, needed, options).add_to(arrays, np.arange(n + m))
+
+
+def decode_samples(
+    path: Path, found: Found, options: ReadOptions, kind: Kind, owners: pd.Series | None = None
+) -> Arrays:
+    """Decode files with their labels and parts, those for testing last, and draw a test set if there is none.
+    ``owners``: of each file."""
     files = [sample.file for sample in found.samples]
     decoded = kind.read(files, options)
     samples, names = decoded.kept(found.samples), sorted({sample.label for sample in found.samples})
@@ -52,15 +71,21 @@ def decode_samples(path: Path, found: Found, options: ReadOptions, kind: Kind) -
 
     found.samples = samples
     digest_k = kind.digest_files([sample.file for sample in samples if sample.part != "test"])
+    kept_files = [sample.file for sample in samples]
+    details = None if found.details is None else found.details.loc[kept_files]
+    needed = [[sample.label for sample in samples]]
+    if owners is not None:
+        needed.append(owners[kept_files].tolist())
+    ties = Ties(digest_k, group_if_images(decoded.inputs) if found.needs_test else None)
+    ties = tie_samples(ties, details, [sample.part for sample in samples], needed, options)
+    order_k = np.arange(len(samples))
     if found.needs_test:
-        draw_test_samples(found, kind, digest_k, group_if_images(decoded.inputs))
+        draw_test_samples(found, kind, ties)
         order_k = np.argsort([sample.part == "test" for sample in found.samples], kind="stable")
         found.samples = [found.samples[k] for k in order_k]
         decoded = replace(decoded, inputs=decoded.inputs[order_k])
-        digest_k = digest_k[order_k]
     arrays = arrays_of(path, found.samples, shown_names, decoded, skipped, found.notes)
-    digest_n = torch.from_numpy(digest_k[: len(arrays.targets_n)])
-    return replace(arrays, digest_n=digest_n, has_given_test=not found.is_test_drawn)
+    return ties.add_to(replace(arrays, has_given_test=not found.is_test_drawn), order_k)
 
 
 def arrays_of(
