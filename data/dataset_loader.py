@@ -42,7 +42,7 @@ from decentralized.data.readers.published import explain_file_errors, find_folde
 from decentralized.data.tasks.classification import Classification
 from decentralized.utils.errors import MissingPackage, UsageError
 from decentralized.utils.process.notes import Note, NoteKind
-from decentralized.utils.registry import DATASETS, load, spell_dataset
+from decentralized.utils.registry import DATASETS, is_published_data, load, spell_dataset
 from decentralized.utils.user_code import is_own
 
 EMBEDDED = {"air": Path(__file__).parent / "air"}  # what the package brings along
@@ -79,6 +79,8 @@ def load_dataset(
         raise UsageError(f"--dataset_path {str(path)!r} is not a valid path: {error}") from error
     except OSError:
         pass  # the reader says what is missing
+    if is_published_data(name) and path.suffix.lower() == ".npz":
+        raise UsageError(f"{path} holds arrays, and not the published files of {name}: omit --dataset_name.")
     # Digits and .npz files read faster than a cache; arrays of a program without files may change unseen.
     if name in ("digits", "arrays") or is_own(name) or (not isinstance(DATASETS[name], str) and not path.exists()):
         arrays = reader(path, options)

@@ -32,7 +32,8 @@ def match_pixel_scales(parts: Sequence[np.ndarray]) -> list[np.ndarray]:
     are_images = any(part.ndim == 4 or part.dtype == np.uint8 for part in parts)
     has_levels = _are_whole(parts[int(np.argmax(highs))][:LOOKED_AT])
     is_divided = all(_are_whole(255 * part.astype(np.float64)) and not _are_whole(part) for part in fractions)
-    if not (has_levels and is_divided) and not (are_images and max(highs) >= BRIGHT):
+    is_alike = 255 * max(part.max() for part in fractions) <= 4 * max(highs)  # fifteenths are whole 255ths too
+    if not (has_levels and is_divided and is_alike) and not (are_images and max(highs) >= BRIGHT):
         if are_images and has_levels:
             raise UsageError(f"some images range up to 1, and others up to {max(highs):g}: give all images one scale.")
         return list(parts)

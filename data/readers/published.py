@@ -155,8 +155,6 @@ def _is_whole_idx(file: Path) -> bool:
 def find_folder(path: Path, file_name: str, usual: str = "") -> Path:
     """Return the folder with a published file: the ``usual`` one in ``path``, ``path`` itself, or one a level deeper.
     A path to a file stands for its folder. If the file is nowhere, return where it belongs."""
-    if path.suffix.lower() == ".npz" and path.is_file():
-        raise UsageError(f"{path} holds arrays, and not the published files: omit --dataset_name to read it.")
     path = path.parent if path.is_file() else path
     folders = [path / usual, path, *(inner / usual for inner in sorted(path.glob("*/")))]
     expected = path if path.name == usual else path / usual

@@ -1,18 +1,25 @@
 """A .npz file is read as the same arrays are in Python."""
 
 import numpy as np
+import pandas as pd
 import pytest
 from sklearn.datasets import load_digits
 
 import decentralized as dl
 from decentralized import main
+from decentralized.api import configure_run, take_data
+from decentralized.api.call_scope import enter_call
+from decentralized.api.inputs.user_data import read_data
 from decentralized.data.dataset_loader import load_dataset
 from decentralized.training import predict
+from decentralized.training.core.data_split import load_data
+from decentralized.utils.errors import UsageError
 from tests.command import metrics, refused
 
 X, DIGIT = (values[:200] for values in load_digits(return_X_y=True))
 NAMES = np.array(["even", "odd"])[DIGIT % 2]
 IMAGES = (15 * X).reshape(-1, 8, 8).astype(np.uint8)
+SITES = np.resize(["bern", "cork", "gent"], 200)
 FORMS = {
     "rows": ({"X": X, "y": NAMES}, (X, NAMES)),
     "images": (
@@ -66,3 +73,49 @@ def test_a_bad_file_is_refused_in_one_line(tmp_path, capsys, arrays, words):
         file.write_bytes(file.read_bytes()[:5000])
     line = refused(capsys, main.main(["--dataset_path", file, "--results_dir", tmp_path]))
     assert words in line and "data.npz" in line
+
+
+@pytest.mark.parametrize("arrays", [
+    {"X": X, "y": NAMES, "site": SITES.astype("S")},
+    {"X": X[:150], "y": NAMES[:150], "train_site": SITES[:150], "X_test": X[150:], "y_test": NAMES[150:],
+     "site_test": SITES[150:]},
+])  # fmt: skip
+def test_an_array_names_the_owners(tmp_path, arrays):
+    np.savez(tmp_path / "a.npz", **arrays, about=np.array([{}]))
+    dataset = load_dataset("arrays", tmp_path / "a.npz", owner_column="site")
+    rows = [int(source.split()[1]) for source in dataset.sources]
+    assert [dataset.owners.names[g] for g in dataset.owners.owner_n] == SITES[rows].tolist()
+    assert set(dataset.test_owners) == set(SITES) and load_dataset("arrays", tmp_path / "a.npz").owners is None
+    for name, words in ("ward", "ward"), ("about", "no Python objects"):
+        with pytest.raises(UsageError, match=words):
+            load_dataset("arrays", tmp_path / "a.npz", owner_column=name)
+
+
+def test_wide_unsigned_pixels_and_labels_in_bytes_are_read(tmp_path):
+    np.savez(tmp_path / "a.npz", X=IMAGES[:, None] * np.uint16(200), y=NAMES.astype("S"))
+    dataset = load_dataset("arrays", tmp_path / "a.npz")
+    assert list(dataset.task.names) == ["even", "odd"] and dataset.reading["range"] == [0, 48_000]
+
+
+@pytest.mark.parametrize("name", ["cifar100", "svhn", "mnist", "tinyimagenet"])
+def test_a_file_needs_no_name_of_a_published_data_set(tmp_path, name):
+    np.savez(tmp_path / "a.npz", X=X, y=NAMES)
+    with pytest.raises(UsageError, match="a.npz holds arrays.*omit --dataset_name"):
+        load_dataset(name, tmp_path / "a.npz")
+
+
+@pytest.mark.parametrize("dtype", [int, float])
+def test_one_hot_labels_beside_classes_are_called_so(dtype):
+    with pytest.raises(UsageError, match="only one of them is one-hot"):
+        read_data((X[:150], np.eye(10, dtype=dtype)[DIGIT[:150]], X[150:], DIGIT[150:]))
+
+
+@pytest.mark.filterwarnings("error")
+@pytest.mark.parametrize("inputs", [X, pd.DataFrame(X[:, 10:14])])
+@pytest.mark.parametrize("workers", [None, 3])
+def test_validation_samples_need_no_owners(inputs, workers):
+    parts = {"train": slice(120), "validation": slice(120, 150), "test": slice(150, 200)}
+    data = {part: (inputs[rows], NAMES[rows]) for part, rows in parts.items()}
+    with enter_call(data):
+        config = configure_run(take_data(data, SITES[:120], {"num_workers": workers})[1])
+        assert config.num_workers == 3 and "unknown" not in " ".join(load_data(config).notes)

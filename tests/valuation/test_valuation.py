@@ -12,7 +12,9 @@ from sklearn.linear_model import LogisticRegression
 
 from decentralized.scoring.recorded_run import RecordedRun
 from decentralized.storage.score_files import read_scores
+from decentralized.training.core.data_split import resolve_workers
 from decentralized.training.setup.build import build
+from decentralized.utils.config.parser import parse
 from decentralized.utils.errors import UsageError
 from decentralized.utils.registry import VALUATIONS
 from decentralized.valuation import truth as valuation_truth
@@ -143,6 +145,16 @@ def test_undefined_metrics_are_refused():
     study = study_of()
     with pytest.raises(UsageError, match="test set of owner 1 is undefined"):
         utilities(study.job, study.grand.rows_CD, [study.tests[0], torch.empty(0, dtype=torch.int64)])
+
+
+@pytest.mark.parametrize("words, partition, workers", [
+    ("--owner_column site", "natural", 3), ("", "dirichlet", 4), ("--owner_column site --partition iid", "iid", 4),
+    ("--owner_column site --num_workers 2", "dirichlet", 2),
+])  # fmt: skip
+def test_the_named_owners_are_valued(tmp_path, words, partition, workers):
+    (tmp_path / "a.csv").write_text("x,site,label\n" + "".join(f"{k / 7},s{k % 3},{k % 2}\n" for k in range(60)))
+    config = parse(ValuationConfig, ["--dataset_path", str(tmp_path / "a.csv"), *words.split()], "")
+    assert (config.partition, resolve_workers(config).num_workers) == (partition, workers)
 
 
 def test_the_command(tmp_path, capsys, monkeypatch):
