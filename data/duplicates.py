@@ -88,16 +88,16 @@ def say_shared_copies(arrays: Arrays, copies: Copies, train_ids: Tensor | None =
         doubt = f"{part} results may be too good"
         if count := int(is_equal.sum()):
             verb = "is" if count == 1 else "are"
-            names = _name_originals(arrays, torch.isin(exact_n, held_exact[is_equal]))
+            names = name_originals(arrays, torch.isin(exact_n, held_exact[is_equal]))
             notes.append(f"{count:,} of {held} {verb} also in the training set, so {doubt}{names}")
         if count := int(is_near.sum()):
             verb = "has" if count == 1 else "have"
-            names = _name_originals(arrays, torch.isin(group_n, held_group[is_near]))
+            names = name_originals(arrays, torch.isin(group_n, held_group[is_near]))
             notes.append(f"{count:,} of {held} {verb} a near duplicate in the training set, so {doubt}{names}")
     return [Note(note, NoteKind.SHARED_COPIES) for note in notes]
 
 
-def _name_originals(arrays: Arrays, is_copied_n: Tensor) -> str:
+def name_originals(arrays: Arrays, is_copied_n: Tensor) -> str:
     """Return the first names of these training samples, in brackets; nothing where samples have no names."""
     if not arrays.sources:
         return ""

@@ -14,7 +14,7 @@ from torch import Tensor
 
 from decentralized.data.core.arrays import Arrays
 from decentralized.data.core.digests import mix_digests
-from decentralized.data.duplicates import find_copies, name_samples, say_shared_copies
+from decentralized.data.duplicates import find_copies, name_originals, name_samples, say_shared_copies
 from decentralized.utils.errors import UsageError, name_flag
 from decentralized.utils.process.notes import NoteKind, get_kind
 
@@ -45,12 +45,13 @@ def leave_out_copies(data: A, train_ids: Tensor, val_ids: Tensor) -> tuple[A, Te
         raise UsageError(
             f"all {count:,} training samples are also test or validation samples: hold out others, or pass {keep}."
         )
+    names = name_originals(data, is_copy_n & torch.isin(torch.arange(n), train_ids))
+    note = f"copies of test or validation {name_samples(data)} are not trained on ({keep} keeps them): {count:,}{names}"
     train_ids = train_ids[~is_copy_n[train_ids]]
     is_tested_n = torch.from_numpy(np.isin(original_s[:n], original_s[n:]))
     if data.val_n is None and not is_tested_n[val_ids].all():  # test samples must not choose the model either
         val_ids = val_ids[~is_tested_n[val_ids]]
-    notes = [note for note in data.notes if get_kind(note) != NoteKind.SHARED_COPIES]
-    notes.append(f"copies of test or validation {name_samples(data)} are not trained on ({keep} keeps them): {count:,}")
+    notes = [*(other for other in data.notes if get_kind(other) != NoteKind.SHARED_COPIES), note]
     if data.copies is not None:
         notes += say_shared_copies(data, data.copies, train_ids)
     return replace(data, notes=tuple(notes)), train_ids, val_ids

@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 
     from decentralized.data.core.arrays import ReadOptions
     from decentralized.data.core.decoded import Decoded
-    from decentralized.data.core.ties import Ties
+    from decentralized.data.core.sample_ties import Ties
 
 
 PARTS = {

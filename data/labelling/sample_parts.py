@@ -21,7 +21,7 @@ from decentralized.utils.errors import UsageError
 from decentralized.utils.process.notes import Note, NoteKind, get_fact
 
 if TYPE_CHECKING:
-    from decentralized.data.core.ties import Ties
+    from decentralized.data.core.sample_ties import Ties
 
 TEST_SHARE = 0.2  # of each class, where nothing says which files are for testing
 

@@ -19,7 +19,7 @@ from decentralized.data.core.decoded import Decoded
 from decentralized.data.core.file_search import displayable
 from decentralized.data.core.held_files import HeldFile
 from decentralized.data.core.near_copies import group_if_images
-from decentralized.data.core.ties import Ties
+from decentralized.data.core.sample_ties import Ties
 from decentralized.data.labelling.folder_layouts import labelled_files
 from decentralized.data.labelling.label_targets import encode_labels
 from decentralized.data.labelling.manifest import read_manifest

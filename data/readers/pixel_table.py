@@ -23,7 +23,7 @@ from decentralized.data.core.digests import digest_samples
 from decentralized.data.core.file_search import displayable, files_under, say_skipped
 from decentralized.data.core.held_files import HeldFile
 from decentralized.data.core.near_copies import group_images
-from decentralized.data.core.ties import Ties
+from decentralized.data.core.sample_ties import Ties
 from decentralized.data.labelling import sample_list
 from decentralized.data.labelling.column_roles import ColumnRoles, RoleRequest, check_column_flags, decide_roles
 from decentralized.data.labelling.label_columns import read_classes

@@ -18,7 +18,7 @@ from decentralized.data.columns.persons import find_persons, number_groups
 from decentralized.data.columns.related_rows import OFTEN_REPEATED, choose_persons, share_digests
 from decentralized.data.columns.row_digests import digest_groups, read_as_categories, read_content
 from decentralized.data.core.arrays import ReadOptions
-from decentralized.data.core.ties import Ties
+from decentralized.data.core.sample_ties import Ties
 from decentralized.data.labelling.column_roles import check_column_flags, find_name
 from decentralized.data.tables.table_files import Table
 from decentralized.utils.errors import UsageError, name_flag

@@ -18,7 +18,7 @@ from decentralized.data.core.digests import digest_contents
 from decentralized.data.core.file_search import displayable, say_skipped
 from decentralized.data.core.kinds import SampleKind
 from decentralized.data.core.sample_length import FITTING, choose_length
-from decentralized.data.core.ties import Ties
+from decentralized.data.core.sample_ties import Ties
 from decentralized.data.labelling.label_targets import encode_labels
 from decentralized.data.labelling.sample_list import Found
 from decentralized.data.readers.file_digests import digest_wording

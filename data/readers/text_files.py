@@ -24,7 +24,7 @@ from decentralized.data.columns.description import Choice
 from decentralized.data.columns.targets import read_labels
 from decentralized.data.core.arrays import ReadOptions
 from decentralized.data.core.file_search import ABOUT, displayable, find_files, listed, say_skipped
-from decentralized.data.core.ties import Ties
+from decentralized.data.core.sample_ties import Ties
 from decentralized.data.labelling import label_columns
 from decentralized.data.labelling.column_roles import (
     TEXT_COLUMNS,

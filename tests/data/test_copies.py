@@ -36,7 +36,7 @@ def test_images_that_are_on_both_sides_are_counted_in_the_run(tmp_path, capsys):
     shutil.copy(root / "train" / "ant" / "0.png", root / "test" / "ant" / "again.png")
     shutil.copy(root / "train" / "bee" / "1.png", root / "test" / "ant" / "0.png")  # as another class
     assert main.main(arguments(tmp_path, "--dataset_path", root, "--max_rounds", "1", "--num_workers", "1")) == 0
-    note = "2 of 19 test images are also in the training set, so test results may be too good"
+    note = "copies of test or validation images are not trained on (--no-separate_tests keeps them): 2"
     assert f"{note} (train/ant/0.png; train/bee/1.png)" in capsys.readouterr().err
 
 

@@ -20,7 +20,7 @@ from decentralized.data.columns.row_digests import read_content
 from decentralized.data.columns.row_parts import TEST_SHARE, draw_test_rows
 from decentralized.data.core.digests import digest_samples, separate_equal
 from decentralized.data.core.holdout import split_validation
-from decentralized.data.core.ties import Ties
+from decentralized.data.core.sample_ties import Ties
 from decentralized.data.tables.table_files import Table
 
 MOST_FEATURES = 100  # wider samples are not equal by chance

@@ -44,7 +44,7 @@ from decentralized.data.core.arrays import Arrays, Owners, ReadOptions
 from decentralized.data.core.file_search import listed
 from decentralized.data.core.kinds import arrange_channels, describe_samples, quantize_pixels
 from decentralized.data.core.pixel_scales import match_tensor_scales
-from decentralized.data.core.ties import Ties
+from decentralized.data.core.sample_ties import Ties
 from decentralized.data.core.user_arrays import given
 from decentralized.data.labelling.column_roles import RoleRequest, choose_labels, describe_label_choice
 from decentralized.data.readers.feature_table import encode_rows, list_unnamed

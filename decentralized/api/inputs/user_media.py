@@ -21,7 +21,7 @@ from decentralized.api.inputs.user_data import find_owners, read_labels, shape_t
 from decentralized.data.core.arrays import Arrays, ReadOptions
 from decentralized.data.core.held_files import HeldFile, read_content
 from decentralized.data.core.near_copies import group_if_images
-from decentralized.data.core.ties import Ties
+from decentralized.data.core.sample_ties import Ties
 from decentralized.data.labelling.sample_list import Kind
 from decentralized.data.labelling.sample_parts import TEST_SHARE
 from decentralized.data.readers.audio import AUDIO, RATE
