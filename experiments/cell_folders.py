@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import dataclasses
 import hashlib
 import re
@@ -11,8 +12,10 @@ from typing import Any
 
 from decentralized.experiments.cells import Cell
 from decentralized.storage.folder_reader import RunFolder
+from decentralized.storage.upgrade import read_run_config
 from decentralized.utils.config.from_record import absolute
 from decentralized.utils.digest import digest_json
+from decentralized.utils.errors import UsageError
 
 LONGEST_FOLDER = 40  # characters: Windows allows 260 for a whole path
 PLACES = (  # flags that leave an experiment in the same folder
@@ -48,8 +51,18 @@ def place_cells(cells: Sequence[Cell], grid_name: str) -> list[Cell]:
         if config.dataset_path and not {"--dataset_name", "--config"} & set(words):
             words = [*words, "--dataset_name", config.dataset_name]
         own = dataclasses.replace(config, results_dir=folder, run_name=name, resume=not config.overwrite)
+        if not config.overwrite and "separate_tests" not in cell.settings and has_older_split(Path(folder)):
+            own = dataclasses.replace(own, separate_tests=False)
         placed.append(Cell(name, cell.settings, words, own))
     return placed
+
+
+def has_older_split(folder: Path) -> bool:
+    """Return whether an older version has split the data of a cell in a folder. New cells must then do the same."""
+    stages = [stage for cell in folder.glob("*-*/") for stage in RunFolder(cell).list_first_stages()[:1]]
+    with contextlib.suppress(UsageError, KeyError):  # damage is reported where the run is opened
+        return any(read_run_config(stage.config_path)["config"].get("separate_tests") is False for stage in stages)
+    return False
 
 
 def shorten_name(name: str, parent: str) -> str:

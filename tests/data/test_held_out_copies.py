@@ -9,6 +9,8 @@ import pytest
 from decentralized import main
 from decentralized.api import configure_run, take_data
 from decentralized.api.call_scope import enter_call
+from decentralized.experiments.cell_folders import place_cells
+from decentralized.experiments.cells import Cell
 from decentralized.peers.agreement.own_samples import read_own_samples
 from decentralized.storage.upgrade import upgrade_settings
 from decentralized.training.core.data_split import split_data
@@ -53,11 +55,12 @@ def test_copies_of_given_samples_leave_the_training(form):
 
 
 ANSWERS = RNG.integers(0, 2, (100, 6))
+ENDINGS = [f"{k % 40} and so on, and so on, until {k}" for k in range(100)]
 NO_COPIES = {
     "rows by chance": (ANSWERS[:80], ANSWERS[80:]),
     "table by chance": (pd.DataFrame(ANSWERS[:80]), pd.DataFrame(ANSWERS[80:])),
     "near duplicates": (IMAGES[:80], IMAGES[:20] + 1),
-    "cut texts": ([f"{k % 40} {'and so on ' * 3}{k}" for k in range(80)], [f"{k} {'and so on ' * 4}" for k in range(20)]),
+    "cut texts": (ENDINGS[:80], ENDINGS[80:]),
 }
 
 
@@ -92,6 +95,15 @@ def test_an_owner_leaves_out_its_copies_unless_its_team_is_older(tmp_path):
 @pytest.mark.parametrize("name, is_kept", [("table", True), ("data-0a1b2c", True), ("digits", False), ("air", False)])
 def test_only_older_runs_of_own_data_get_the_setting(name, is_kept):
     assert ("separate_tests" in upgrade_settings({"dataset_name": name}, 19)) == is_kept
+
+
+def test_a_new_cell_of_an_older_experiment_gets_the_same_split(tmp_path):
+    cells = [Cell("mode-all", {"mode": "all"}, [], Config(dataset_name="table", results_dir=str(tmp_path)))]
+    assert place_cells(cells, "grid")[0].config.separate_tests
+    stage = tmp_path / "grid/mode-ring/stage1"
+    stage.mkdir(parents=True)
+    (stage / "config.json").write_text(json.dumps({"format": 19, "config": {"dataset_name": "table"}, "identity": {}}))
+    assert not place_cells(cells, "grid")[0].config.separate_tests
 
 
 @pytest.mark.slow
