@@ -13,7 +13,7 @@ import torch
 from torch import Tensor
 
 from decentralized.data.core.arrays import Arrays
-from decentralized.data.core.digests import mix_digests
+from decentralized.data.core.digests import digest_samples, mix_digests
 from decentralized.data.duplicates import find_copies, name_originals, name_samples, say_shared_copies
 from decentralized.utils.errors import UsageError, name_flag
 from decentralized.utils.process.notes import NoteKind, get_kind
@@ -72,4 +72,8 @@ def number_originals(data: Arrays, is_held_s: np.ndarray) -> np.ndarray:
     from decentralized.data.columns.related_rows import number_copies  # loads pandas
 
     inputs_sF = torch.cat([data.inputs_n, data.test_inputs_m]).flatten(1)
+    if data.task.kind == "regression":  # an equal target is no chance
+        values_sC = torch.cat([data.targets_n, data.test_targets_m])[:, 0]
+        equal_s = mix_digests(equal_s, digest_samples(values_sC))
+        inputs_sF = torch.cat([inputs_sF, values_sC], 1)
     return number_copies(equal_s, inputs_sF.numpy().T)

@@ -71,6 +71,14 @@ def test_samples_that_are_only_alike_are_trained_on(form):
     assert len(found.train_ids) + len(found.val_ids) == 80
 
 
+@pytest.mark.parametrize("convert", [np.asarray, pd.DataFrame])
+def test_an_equal_regression_target_tells_a_copy_from_chance(convert):
+    rows = np.r_[:80, 70:100]
+    X, y = ANSWERS[rows], ROWS[rows, 0]
+    found = split((convert(X[:80]), y[:80], convert(X[80:]), y[80:]))
+    assert list_rows(found, found.train_ids) | list_rows(found, found.val_ids) == set(range(70))
+
+
 def test_built_in_data_keep_their_copies(monkeypatch):
     images, labels = split("digits").dataset.inputs_n[:50], np.arange(50) % 10
     twice = images.repeat(2, 1, 1, 1), images.new_tensor(labels).long().repeat(2)

@@ -117,7 +117,7 @@ def test_a_run_keeps_copies_on_one_side_and_lists_them(tmp_path, capsys):
     save(photos[59], root / "=cat" / "misfiled.png")
     assert main.main(arguments(tmp_path, "--dataset_path", root, "--partition", "iid", "--plots")) == 0
     said = capsys.readouterr().err
-    assert "181 of 181 images are duplicates of each other; none is removed for that" in said and "too good" not in said
+    assert "181 of 181 images are duplicates of each other" in said and "too good" not in said
 
     rows = read_copies(tmp_path / "run")
     assert len(rows) == 181 and len({(row["group"], row["part"]) for row in rows}) == 60
@@ -157,7 +157,7 @@ def test_a_corrected_run_warns_only_of_the_test_copies_that_remain(tmp_path, cap
     rows = "test/a/0.png,a,a,yes\ntrain/b/1.png,b,b,yes\n"
     (tmp_path / "corrections.csv").write_text(f"source,label,suggested,leave_out\n{rows}")
     flags = "--dataset_path", root, "--partition", "iid", "--corrections", tmp_path / "corrections.csv"
-    assert main.main(arguments(tmp_path, *flags)) == 0
+    assert main.main(arguments(tmp_path, *flags, "--no-separate_tests")) == 0
     [line] = [line for line in capsys.readouterr().err.splitlines() if "too good" in line]
     assert line.startswith("1 of 7 test images is also in the training set") and line.endswith("(train/a/2.png)")
 

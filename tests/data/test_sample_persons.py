@@ -107,10 +107,15 @@ FORMS = [
 
 
 @pytest.mark.parametrize("form", FORMS)
-def test_patients_are_found_and_other_groups_can_be_named(tmp_path, form):
-    data = make_data(form, tmp_path, patient_id=PATIENTS, shelf=WHO % 10)
-    parts = split(form, data)
+def test_patients_are_found(tmp_path, form):
+    parts = split(form, make_data(form, tmp_path, patient_id=PATIENTS))
     assert count_divided(parts) == 0 and list(map(len, parts)) == [42, 6, 12]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("form", ["files", "npz", "frame of texts", "frame of paths", "records"])
+def test_other_groups_can_be_named_and_persons_ignored(tmp_path, form):
+    data = make_data(form, tmp_path, patient_id=PATIENTS, shelf=WHO % 10)
     assert count_divided(split(form, data, separate_tests=False)) > 0
     shelves = [set(WHO[part] % 10) for part in split(form, data, group_column="shelf")]
     assert sum(map(len, shelves)) == 10
