@@ -34,7 +34,7 @@ from decentralized.data.readers.feature_table import choose_columns, describe_ta
 from decentralized.data.tables.table_files import Table, plain_name
 from decentralized.peers.agreement.own_corrections import correct_own_labels
 from decentralized.peers.agreement.own_parts import OldParts, divide_samples, draw_validation_set
-from decentralized.peers.upgrade import is_older_team, restore_reading
+from decentralized.peers.upgrade import restore_reading
 from decentralized.storage.formats import FORMAT
 from decentralized.training.core.data_split import load_data
 from decentralized.training.core.image_size import choose_image_size, may_choose_size
@@ -119,8 +119,6 @@ def read_own_samples(
     """Return the samples at ``--dataset_path``. Raise UsageError of data that owners cannot agree on.
 
     ``classes``: all that the team allows. ``column_kinds``: what replaces the guesses of some columns."""
-    if is_older_team(team_format):  # its run keeps its split
-        config = replace(config, separate_tests=False)
     try:
         data = read_own_data(config, column_kinds, team_format)
         check_listed_classes(data.arrays, classes)

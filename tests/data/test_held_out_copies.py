@@ -1,6 +1,7 @@
 """Exact copies of test and validation samples are not trained on."""
 
 import json
+from dataclasses import replace
 
 import numpy as np
 import pandas as pd
@@ -93,11 +94,11 @@ def test_testing_on_all_training_samples_must_be_asked_for():
     assert len(split((ROWS, LABELS, ROWS, LABELS), separate_tests=False).train_ids) == 90
 
 
-def test_an_owner_leaves_out_its_copies_unless_its_team_is_older(tmp_path):
+def test_an_owner_leaves_out_its_copies(tmp_path):
     write_overlap(tmp_path)
     config = Config(dataset_name="table", dataset_path=str(tmp_path))
     assert read_own_samples(config).used_ids.tolist() == list(range(60))
-    assert len(read_own_samples(config, team_format=19).used_ids) == 80
+    assert len(read_own_samples(replace(config, separate_tests=False)).used_ids) == 80
 
 
 @pytest.mark.parametrize("name, is_kept", [("table", True), ("data-0a1b2c", True), ("digits", False), ("air", False)])

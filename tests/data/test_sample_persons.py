@@ -1,6 +1,7 @@
 """The images, clips and texts of one person stay on one side of a drawn split."""
 
 import io
+from dataclasses import replace
 
 import numpy as np
 import pandas as pd
@@ -161,9 +162,9 @@ def test_groups_need_a_table(tmp_path):
 
 
 @pytest.mark.parametrize("form, reader", [("files", "imagefolder"), ("texts", "text")])
-def test_an_owner_holds_out_whole_patients_unless_its_team_is_older(tmp_path, form, reader):
+def test_an_owner_holds_out_whole_patients(tmp_path, form, reader):
     path = make_data(form, tmp_path, patient_id=PATIENTS, label=(WHO + np.arange(60)) % 15)  # so it draws again
     config = Config(dataset_name=reader, dataset_path=str(path), model="mlp", partition="natural", num_workers=2)
-    own, older = read_own_samples(config), read_own_samples(config, team_format=19)
+    own, older = read_own_samples(config), read_own_samples(replace(config, separate_tests=False))
     assert count_divided(list_parts(own.arrays, own.train_ids, own.val_ids)) == 0
     assert count_divided(list_parts(older.arrays, older.train_ids, older.val_ids)) > 0
