@@ -477,7 +477,5 @@ def configure_owner(team: Team, code: Sequence[str], folder: Path | None = None,
     config = make_config(Config, {**defaults, **flags, **fixed, **own}, varied=True)
     if is_older_team(team.terms.format):  # whose file cannot lose an ignored flag
         return config
-    if team.terms.privacy is not None:
-        flags.pop("group_column", None)  # which private teams also read for images and texts
     check_given(config, {name: value for name, value in flags.items() if value is not None})
     return config

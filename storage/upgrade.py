@@ -7,6 +7,7 @@ After the upgrade, ``format`` is that of the version which began the run. Only t
 from __future__ import annotations
 
 import os
+import re
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
@@ -15,6 +16,7 @@ from decentralized.storage.checked_json import read_json
 from decentralized.storage.formats import FORMAT
 
 Json = dict[str, Any]
+OWN_DATA = r"(?!(digits|svhn|cifar100?|tinyimagenet|(fashion|k)?mnist|elpv|air|timeseries(-\w+)?|None)$).*"
 
 
 def read_run_config(path: str | os.PathLike[str]) -> Json:
@@ -61,6 +63,8 @@ def upgrade_settings(stored: Mapping[str, Any], run_format: int) -> Json:
         settings["model"] = stored["model_A"]
     if stored.get("dataset_name") == "audiofolder":
         settings.setdefault("sample_rate", 8000)  # which now follows the files
+    if re.fullmatch(OWN_DATA, str(stored.get("dataset_name"))):
+        settings.setdefault("separate_tests", False)  # the run keeps its split
     if stored.get("tensorboard"):
         settings["log"] = list(dict.fromkeys([*stored.get("log", ()), "tensorboard"]))
     for name in ("model", "model_B"):

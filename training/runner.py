@@ -140,7 +140,8 @@ def follow_first_seed(config: C, first: RunFolder) -> C:
         job = build(resolve_workers(dataclasses.replace(as_first, seed=stored["seed"], quiet=True)))
         restarts = plan_longer_job(job, config.epochs).config.restarts
         job.engine.close()
-    return dataclasses.replace(config, restarts=restarts, photo_augment=as_first.photo_augment)
+    kept = {name: getattr(as_first, name) for name in ("photo_augment", "separate_tests")}
+    return dataclasses.replace(config, restarts=restarts, **kept)
 
 
 def train_seeds(config: Config, make_notes: MakeNotes | None = None) -> tuple[dict[str, Any], list[Path]]:

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
+from itertools import chain
 
 import numpy as np
 import pandas as pd
@@ -43,6 +44,7 @@ class RelatedRows:
     column: str | None
     person_columns: tuple[str, ...]
     notes: list[str]
+    copy_R: np.ndarray | None = None  # a number that only copies share
 
 
 def relate_rows(
@@ -65,6 +67,12 @@ def relate_rows(
     copy_R = number_copies(content_R, (values_R[kept_R] for values_R in content.describing.values()))
     _, original_k = np.unique(copy_R, return_index=True)
     persons = find_persons(tables, content.columns, content.values, kept_R[original_k], recorded_persons)
+
+    exact_R = copy_R
+    for target in (column for column in columns if column.kind == "value"):  # an equal target is no chance
+        target_R = pd.factorize(read_as_categories(tables, target)[kept_R])[0]
+        described = chain([target_R], (values_R[kept_R] for values_R in content.describing.values()))
+        exact_R = number_copies(mix_digests(content_R, target_R), described)
 
     # 2. Read whom each row is about.
     column = group if group in by_name else persons.subject
@@ -93,7 +101,7 @@ def relate_rows(
     notes += say_copied_rows(len(kept_R) - len(original_k))
     is_all_given = {"val", "test"} <= set(part_R)
     digest_R = share_digests(digest_R, links)
-    return RelatedRows(digest_R, group_R, name_R, column, persons.columns, [] if is_all_given else notes)
+    return RelatedRows(digest_R, group_R, name_R, column, persons.columns, [] if is_all_given else notes, exact_R)
 
 
 def say_copied_rows(count: int) -> list[str]:

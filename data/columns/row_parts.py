@@ -59,6 +59,7 @@ class LabelledRows:
     skipped: tuple[str, ...]
     notes: list[str]
     digest_R: np.ndarray
+    copy_R: np.ndarray | None = None  # a number that only copies share
     group_name_R: np.ndarray | None = None  # of the group or the person; '' where a row names none
     has_given_test: bool = False
     person_columns: tuple[str, ...] = ()
@@ -67,6 +68,11 @@ class LabelledRows:
     def get_training_digests(self) -> Tensor:
         """Return the digests of the training and validation rows, for ``Arrays.digest_n``."""
         return torch.from_numpy(self.digest_R[self.part_R != "test"])
+
+    def get_contents(self) -> Tensor | None:
+        """Return the numbers of the copies with the test rows last, for ``Arrays.content_s``."""
+        order_R = np.argsort(self.part_R == "test", kind="stable")
+        return None if self.copy_R is None else torch.from_numpy(self.copy_R[order_R])
 
 
 def label_rows(
@@ -130,7 +136,7 @@ def label_rows(
 
     # 4. Encode the targets and number the owners, both by the training rows.
     targets_R, task, target_notes = encode_targets(labels_R, label_columns, ~is_test_R, is_in_text_order)
-    owners, test_owners, owner_notes = _find_owners(tables, columns, kept_R, is_test_R)
+    owners, test_owners, owner_notes = _find_owners(tables, columns, kept_R, part_R)
 
     # 5. Say which guessed features may be no inputs.
     guessed = [name for name in features if name not in stated]
@@ -153,6 +159,7 @@ def label_rows(
         skipped=skipped,
         notes=[*target_notes, *owner_notes, *notes],
         digest_R=digest_R,
+        copy_R=related.copy_R,
         has_given_test=has_given_test,
         person_columns=person_columns,
         label_matches=label_matches,
@@ -190,12 +197,12 @@ def leave_out_columns(columns: Sequence[Column], names: Collection[str], remark:
 
 
 def _find_owners(
-    tables: Sequence[Table], columns: Sequence[Column], kept_R: np.ndarray, is_test_R: np.ndarray
+    tables: Sequence[Table], columns: Sequence[Column], kept_R: np.ndarray, part_R: np.ndarray
 ) -> tuple[Owners | None, tuple[str, ...], list[str]]:
     """Apply :func:`read_owners` to the kept rows of the owner column, if the tables have one."""
     for column in columns:
         if column.kind == "owner":
-            return read_owners(column, join_cells(tables, column).iloc[kept_R], is_test_R)
+            return read_owners(column, join_cells(tables, column).iloc[kept_R], part_R == "test", part_R == "val")
     return None, (), []
 
 
@@ -245,17 +252,19 @@ def draw_test_rows(
     return part_R, Note(note, NoteKind.DRAWN_TEST)
 
 
-def read_owners(column: Column, cells_R: pd.Series, is_test_R: np.ndarray) -> tuple[Owners, tuple[str, ...], list[str]]:
+def read_owners(
+    column: Column, cells_R: pd.Series, is_test_R: np.ndarray, is_val_R: np.ndarray | bool = False
+) -> tuple[Owners, tuple[str, ...], list[str]]:
     """Return the owners of the training rows in alphabetical order, the name of each test row's owner, and notes."""
     notes = []
     missing_words = list_missing_labels(set(write_cells(cells_R))) if column.absent is None else spell_absent(column)
     name_R, rare_spellings = name_alike(cells_R, missing_words)
     if rare_spellings:
         notes.append(f"spellings of {column.name} are taken for one owner: {listed(rare_spellings, most=3)}")
-    nameless_count = int((name_R[~is_test_R] == "").sum())
+    nameless_count = int((name_R[~(is_test_R | is_val_R)] == "").sum())
     if nameless_count:
         notes.append(f"{nameless_count:,} training rows without {column.name} belong to an owner called {NOBODY}")
-    default_name = NOBODY if nameless_count else ""
+    default_name = NOBODY if (name_R[~is_test_R] == "").any() else ""
     name_R = name_R.map({name: displayable(name) or default_name for name in name_R.unique()})
 
     names_G = pd.Index(sorted(set(name_R[~is_test_R])), dtype=object)

@@ -247,6 +247,7 @@ def _split_samples(
         group_n=None if rows.group_R is None else torch.from_numpy(rows.group_R[is_train_R]),
         test_group_m=None if rows.group_R is None else torch.from_numpy(rows.group_R[is_test_R]),
         digest_n=rows.get_training_digests(),
+        content_s=rows.get_contents(),
         description=description,
         has_given_test=rows.has_given_test,
     )

@@ -63,11 +63,10 @@ def write_copies(job: Job, stage: Path) -> None:
 
 def list_data_notes(job: Job) -> list[str]:
     """Return the notes on the data. Those on copies are made again, if the run leaves samples out."""
-    train_ids = job.train_ids if job.config.max_train else None
-    if job.corrections is None and train_ids is None:
+    if job.corrections is None and not job.config.max_train:
         return list(job.dataset.notes)
     notes = [note for note in job.dataset.notes if get_kind(note) != NoteKind.SHARED_COPIES]
-    return [*notes, *say_shared_copies(job.dataset, find_kept_copies(job), train_ids)]
+    return [*notes, *say_shared_copies(job.dataset, find_kept_copies(job), job.train_ids)]
 
 
 def say_copy_groups(job: Job) -> None:
@@ -80,7 +79,7 @@ def say_copy_groups(job: Job) -> None:
         return
     say_once(
         f"{int((group_k >= 0).sum()):,} of {len(group_k):,} {name_samples(data)} are duplicates of each other; "
-        f"none is removed for that, and the run's {RunFolder.copies_path} lists them"
+        f"the run's {RunFolder.copies_path} lists them"
     )
     val_groups = copies.group_n[job.val_ids]
     shared = int(((val_groups >= 0) & torch.isin(val_groups, copies.group_n[job.train_ids])).sum())

@@ -181,6 +181,8 @@ def use_stored_length(config: C, record: dict[str, Any]) -> C:
     floats = [name for name, hint in hints if float in (hint, *typing.get_args(hint)) and name in record]
     equal = {k: record[k] for k in floats if type(record[k]) in (int, float) and record[k] == getattr(config, k)}
     config = dataclasses.replace(config, **equal, photo_augment=record.get("photo_augment"))
+    if record.get("separate_tests") is False:  # an older run keeps its split
+        config = dataclasses.replace(config, separate_tests=False)
     restarts = tuple(record.get("restarts", ()))
     if config.restarts not in ((), restarts) or record["epochs"] > config.epochs:
         return config

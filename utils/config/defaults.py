@@ -59,7 +59,9 @@ def choose_defaults(command: type[Config], flags: Mapping[str, Any]) -> dict[str
 
     # 2. The network. Its kind decides whether the files of a text are its owners.
     settle("model", choose_network)
-    settle("partition", choose_partition)
+    if s.application == "valuation" and s.owner_column:  # it values the named owners, and else draws its own
+        del own["partition"]
+    settle("partition", lambda s: choose_partition(s) or s.partition)
     settle("alpha", lambda s: Config.concentration if is_preference(s) else Config.alpha)
     settle("concentration", lambda s: s.alpha if is_preference(s) else Config.concentration)
 

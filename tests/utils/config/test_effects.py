@@ -58,6 +58,7 @@ EXAMPLES: dict[str, list[tuple[str, str]]] = {
     "date_order": [("--date_order dmy", "--date_order dmy --dataset_name timeseries")],
     "decimal_mark": [("--decimal_mark comma", "--decimal_mark comma --dataset_name timeseries")],
     "find_missing": [("--no-find_missing", "--no-find_missing --dataset_name timeseries")],
+    "separate_tests": [("--no-separate_tests", "--no-separate_tests --dataset_name table")],
     "tokenizer": [("--tokenizer bpe", "--tokenizer bpe --dataset_name text")],
     "vocabulary": [("--vocabulary 500 --dataset_name text", "--vocabulary 500 --tokenizer bpe --dataset_name text")],
     "context": [("--context 64", "--context 64 --dataset_name text")],
