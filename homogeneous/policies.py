@@ -17,7 +17,6 @@ import torch
 from scipy.sparse.csgraph import shortest_path
 
 from decentralized.homogeneous.world import Walking, World
-from decentralized.training.protocols import local_epoch_steps
 from decentralized.training.protocols.chained import improved_tour
 from decentralized.utils.errors import choose
 from decentralized.utils.random import integers
@@ -79,7 +78,7 @@ def all_data_at_one(world: World) -> World:
     pooled.job = dataclasses.replace(job, shards=[everything], whole_N=torch.tensor([len(everything)]), _kept={})
     pooled.rules = dataclasses.replace(world.rules, distance_NN=np.zeros((1, 1)))
     pooled.open_NN = np.ones((1, 1), dtype=bool)
-    pooled.visit_steps = round(float(local_epoch_steps(job).float().mean()))
+    pooled.visit_steps = round(float(job.count_local_steps().float().mean()))
     return pooled
 
 

@@ -17,7 +17,6 @@ from torch import Tensor
 
 from decentralized.data.core.batches import Visits
 from decentralized.training.core.prepared_job import Job
-from decentralized.training.protocols import local_epoch_steps
 from decentralized.training.setup.build import make_network
 from decentralized.utils.random import derive_seed
 from decentralized.workers.engines.engine import Engine
@@ -66,7 +65,7 @@ class Walks:
     def __init__(self, job: Job, count: int, rounds: int, keep_state: bool = False):
         self.job, self.rounds = job, rounds
         self._kept: dict[tuple[int, int], Tensor] | None = {} if keep_state else None
-        self.steps_N = local_epoch_steps(job)
+        self.steps_N = job.count_local_steps()
         N = len(job.shards)
         batches = Visits(job.shards, job.config.batch_size, [0] * count)
         self.engine = job.engine

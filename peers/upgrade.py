@@ -111,6 +111,11 @@ def is_older_team(team_format: int) -> bool:
     return team_format < FORMAT
 
 
+def sums_further_checks(team_format: int) -> bool:
+    """Return whether the owners have agreed to the sums for the verdict on owners, the fallback and picked checks."""
+    return team_format >= FIRST_WITH_REMEDIES
+
+
 def mention_older_version(team_format: int) -> str:
     """Return a further sentence for the error that an owner's data or network are not those of its run."""
     if not is_older_team(team_format):

@@ -21,7 +21,7 @@ from torch import Tensor
 
 from decentralized.data.core.batches import Batches
 from decentralized.training.core.prepared_job import Job
-from decentralized.training.protocols import RoundPlan, load_protocol, local_epoch_steps, measure_rounds, train_round
+from decentralized.training.protocols import RoundPlan, load_protocol, measure_rounds, train_round
 from decentralized.training.protocols.ridge import Ridge
 from decentralized.training.setup.build import check_batch_norm
 from decentralized.training.setup.privacy import by_chance
@@ -95,7 +95,7 @@ def train_coalitions(
         weights_Mn=job.sample_weights_n[None],
         privacy=job.privacy,
     )
-    full_steps_R = local_epoch_steps(job)[member_R]
+    full_steps_R = job.count_local_steps()[member_R]
     lengths = measure_rounds(job, protocol)
     rounds = lengths.count
     last = min(rounds, config.max_rounds or rounds)
@@ -108,7 +108,7 @@ def train_coalitions(
         for c in going:
             active_R[first[c] : first[c + 1]] = 1
         rows = active_R.nonzero()[:, 0].tolist()
-        steps_R = local_epoch_steps(job, lengths.measure_round(r))[member_R]
+        steps_R = job.count_local_steps(lengths.measure_round(r))[member_R]
         plan = RoundPlan(
             steps_N=steps_R * active_R, first_N=full_steps_R * r, lr=job.learning_rate(r, rounds), mixing=mixing,
             messages=0, seconds=0.0, reset=() if config.keep_momentum else tuple(rows),

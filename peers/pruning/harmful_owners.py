@@ -13,7 +13,7 @@ import numpy as np
 from decentralized.attribution.worker_harm import find_judged_classes, list_verdict_rows
 from decentralized.peers.learning.team_job import TeamJob
 from decentralized.peers.pruning.team_influence import TeamInfluence
-from decentralized.peers.upgrade import is_older_team
+from decentralized.peers.upgrade import sums_further_checks
 from decentralized.storage.cleaned_files import write_sparing_edits
 from decentralized.storage.folder_reader import RunFolder
 from decentralized.storage.worker_sentences import describe_harmful
@@ -23,7 +23,7 @@ from decentralized.visualization.spreadsheet import encode_table
 def publish_harmful_owners(job: TeamJob, influence: TeamInfluence, is_picked: bool, run: RunFolder) -> list[str]:
     """Judge the owners together, write workers.csv, and return a line. ``is_picked``: the own checks seem so."""
     pool = influence.pool
-    if is_older_team(pool.team_format):  # its owners have not agreed to send these sums
+    if not sums_further_checks(pool.team_format):
         return []
     if not influence.validation.folds:
         return [publish_obstacle(pool.names, "the validation samples are too few", run)]

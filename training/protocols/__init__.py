@@ -387,8 +387,3 @@ def has_whole_rounds(job: Job) -> bool:
     protocol = load_protocol(job.config)
     ends = [protocol.count_needed_rounds(job, epochs) for epochs in (*job.config.restarts, job.config.epochs)]
     return all(math.isclose(end, math.ceil(end)) for end in ends)
-
-
-def local_epoch_steps(job: Job, length: float = 1) -> Tensor:
-    """Return the local steps [N] of a round."""
-    return job.count_local_steps(length)

@@ -11,7 +11,7 @@ from scipy import sparse
 from scipy.sparse.csgraph import shortest_path
 
 from decentralized.training.core.prepared_job import Job
-from decentralized.training.protocols import Protocol, RoundPlan, fit_rounds, local_epoch_steps, measure_rounds
+from decentralized.training.protocols import Protocol, RoundPlan, fit_rounds, measure_rounds
 from decentralized.training.protocols.recurrence import Carried
 from decentralized.utils.args import Config
 from decentralized.utils.random import permutations
@@ -58,10 +58,10 @@ class Chained(Protocol):
     def plan(self, job: Job, r: int) -> RoundPlan:
         """Let the worker of this hop train; then every row is its row."""
         N, worker, clock = job.config.num_workers, worker_at(job, r), job.virtual_time
-        epoch_steps_N = local_epoch_steps(job)
+        epoch_steps_N = job.count_local_steps()
         steps_N = torch.zeros(N, dtype=torch.int64)
         length = measure_rounds(job, self).measure_round(r)
-        steps_N[worker] = local_epoch_steps(job, length)[worker]
+        steps_N[worker] = job.count_local_steps(length)[worker]
         hand_on = sparse.csr_array((np.ones(N), np.full(N, worker), np.arange(N + 1)), shape=(N, N))
         alone = N == 1
         return RoundPlan(

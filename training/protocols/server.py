@@ -28,7 +28,6 @@ from decentralized.training.protocols import (
     RoundPlan,
     finished,
     fit_rounds,
-    local_epoch_steps,
     measure_rounds,
     train_round,
 )
@@ -95,9 +94,9 @@ class FedAvg(Protocol):
     def plan(self, job: Job, r: int) -> RoundPlan:
         """Let the sampled workers train E epochs from the server's model; then all rows become their average."""
         config, clock = job.config, job.virtual_time
-        chosen_N, epoch_steps_N = self.samples_of(job)[r], local_epoch_steps(job)
+        chosen_N, epoch_steps_N = self.samples_of(job)[r], job.count_local_steps()
         length = measure_rounds(job, self).measure_round(r)
-        steps_N, workers = local_epoch_steps(job, length) * chosen_N, chosen_N.nonzero()[:, 0].numpy()
+        steps_N, workers = job.count_local_steps(length) * chosen_N, chosen_N.nonzero()[:, 0].numpy()
         lr, row_bytes = job.learning_rate(r, self.rounds(job)), self.message_bytes(job)
         broadcast = average_of(job, workers)
         return RoundPlan(
@@ -333,7 +332,7 @@ class FedAsync(Protocol):
     def _simulate_arrivals(self, job: Job) -> Carried[Arrivals]:
         """Return the arrivals of all rounds."""
         config, clock = job.config, job.virtual_time
-        work_N = (clock.compute_N(local_epoch_steps(job).numpy()) + 2 * clock.transfer()).tolist()
+        work_N = (clock.compute_N(job.count_local_steps().numpy()) + 2 * clock.transfer()).tolist()
         if config.buffer_size > len(work_N):
             raise UsageError(
                 f"--buffer_size {config.buffer_size} must be at most {len(work_N)}, the number of workers that train "
@@ -347,7 +346,7 @@ class FedAsync(Protocol):
             arrived = [heapq.heappop(queue) for _ in range(config.buffer_size)]
             now = arrived[-1][0]
             if (length := lengths.measure_round(version)) < 1:  # the same workers, but they are done earlier
-                saved_N = clock.compute_N((local_epoch_steps(job) - local_epoch_steps(job, length)).numpy()).tolist()
+                saved_N = clock.compute_N((job.count_local_steps() - job.count_local_steps(length)).numpy()).tolist()
                 now = max(before.update.time, *(arrival - saved_N[k] for arrival, k, _ in arrived))
             update = Update(
                 workers=tuple(k for _, k, _ in arrived),
@@ -367,8 +366,8 @@ class FedAsync(Protocol):
     def plan(self, job: Job, r: int) -> RoundPlan:
         """Let the workers train that arrive with update r: a worker's training is simulated when it arrives."""
         before, update = self.update(job, r - 1), self.update(job, r)
-        epoch_steps_N = local_epoch_steps(job)
-        round_steps_N = local_epoch_steps(job, measure_rounds(job, self).measure_round(r))
+        epoch_steps_N = job.count_local_steps()
+        round_steps_N = job.count_local_steps(measure_rounds(job, self).measure_round(r))
         steps_N, first_N = torch.zeros_like(epoch_steps_N), torch.zeros_like(epoch_steps_N)
         for k, visits in zip(update.workers, update.visits, strict=True):
             steps_N[k], first_N[k] = round_steps_N[k], visits * epoch_steps_N[k]

@@ -25,7 +25,7 @@ from decentralized.storage.folder_reader import RunFolder
 from decentralized.storage.upgrade import is_older, read_run_config
 from decentralized.training.core.data_split import resolve_workers
 from decentralized.training.storage.added_checks import separate_added_checks
-from decentralized.training.storage.run_folder import find_run_folder, name_run
+from decentralized.training.storage.run_folder import NAMED_IF_CHANGED, find_run_folder, name_run
 from decentralized.training.storage.stored_corrections import use_stored_corrections
 from decentralized.utils.args import Config
 from decentralized.utils.config.from_record import stage1_at
@@ -44,7 +44,7 @@ C = TypeVar("C", bound=Config)
 def resolve_config(config: C, given: Given, find_folder: Callable[[C], Path] = find_run_folder) -> C:
     """Return the configuration that is run: with its workers counted. ``given``: the flags that it was made of."""
     remember_flags(type(config), as_flags(type(config), given))
-    config = keep_plain_training(resolve_workers(config), as_flags(type(config), given))
+    config = keep_stored_training(resolve_workers(config), as_flags(type(config), given))
     return use_stored_corrections(config, find_folder)
 
 
@@ -52,7 +52,7 @@ def resolve_command(config: PruningConfig, given: Given) -> PruningConfig:
     """Return the configuration that trains and scores."""
     remember_flags(type(config), as_flags(type(config), given))
     flags = as_flags(type(config), given)
-    own = use_stored_corrections(keep_plain_training(resolve_workers(config), flags), find_pruning_folder)
+    own = use_stored_corrections(keep_stored_training(resolve_workers(config), flags), find_pruning_folder)
     own = separate_added_checks(own, find_pruning_folder)
     has_chosen_data = flags.keys() & {"dataset_name", "dataset_path", "stage1_dir"} or find_record(type(own), flags)
     if own.stage == 2 and not has_chosen_data:
@@ -60,15 +60,22 @@ def resolve_command(config: PruningConfig, given: Given) -> PruningConfig:
     return own
 
 
-def keep_plain_training(config: C, flags: Mapping[str, Any]) -> C:
-    """Return the configuration without the remedies for skew if its automatic name is that of an older run."""
-    if config.run_name or flags.keys() & {*REMEDIES, "stage1_dir"} or not is_continuing(type(config), vars(config)):
+def keep_stored_training(config: C, flags: Mapping[str, Any]) -> C:
+    """Return the configuration of an older run if the command continues it by its automatic name. That name leaves out
+    some settings at their defaults, and the older version may have had other defaults."""
+    if config.run_name or "stage1_dir" in flags or not is_continuing(type(config), vars(config)):
         return config
-    with contextlib.suppress(UsageError):  # damage is reported where the run is opened
-        stages = RunFolder(find_run_folder(config)).list_first_stages()
-        if stages and is_older(read_run_config(stages[0].config_path)):
-            plain = {name: getattr(Config, name) for name in REMEDIES}
-            return dataclasses.replace(config, run_name=name_run(config), **plain)
+    for name in name_run(config), name_run(config, REMEDIES):  # up to format 19, a name had the workers' weights
+        with contextlib.suppress(UsageError, KeyError):  # damage is reported where the run is opened
+            stages = RunFolder(Path(config.results_dir) / name).list_first_stages()
+            if not stages:
+                continue
+            record = read_run_config(stages[0].config_path)
+            if not is_older(record):
+                return config
+            stored = {key: record["config"].get(key, getattr(Config, key)) for key in NAMED_IF_CHANGED}
+            if all(flags.get(key, value) == value for key, value in stored.items()):
+                return dataclasses.replace(config, run_name=name, **stored)
     return config
 
 

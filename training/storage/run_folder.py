@@ -33,9 +33,10 @@ from decentralized.utils.user_code import short
 from decentralized.workers.parallel import distributed
 
 LONGEST_NAME = 100
+NAMED_IF_CHANGED = (*REMEDIES, "worker_weights")  # their usual value is not the plain one that Config has
 
 
-def name_run(config: Config) -> str:
+def name_run(config: Config, named_if_changed: tuple[str, ...] = NAMED_IF_CHANGED) -> str:
     """Return ``--run_name``, or a name made of the main settings and of all others that are not at their defaults, so
     that different runs do not share a folder."""
     if config.run_name:
@@ -52,8 +53,8 @@ def name_run(config: Config) -> str:
         partition,
     ]
     in_main = (*marked(Config, "named"), "option")
-    settings = {name: value for name, value in list_changed_settings(config).items() if name not in REMEDIES}
-    settings |= {name: getattr(config, name) for name in REMEDIES if not is_default(config, name)}
+    settings = {name: value for name, value in list_changed_settings(config).items() if name not in named_if_changed}
+    settings |= {name: getattr(config, name) for name in named_if_changed if not is_default(config, name)}
     others = [f"{name}{_format_setting(value)}" for name, value in settings.items() if name not in in_main]
     others += map(format_own_text, config.option)
     others += [f"{name}-{digest[:6]}" for name, digest in file_digests(config).items()]

@@ -1,12 +1,14 @@
-"""The names of default run folders, as 5cf48c2 gave them: by its name a command finds the run that it stored."""
+"""The names of default run folders: by its name a command finds the run that it stored."""
 
 import dataclasses
+import json
 
 import pytest
 
+from decentralized.training.storage.resolve import resolve_config
 from decentralized.training.storage.run_folder import name_run
 from decentralized.utils.args import Config
-from decentralized.utils.config.parser import parse
+from decentralized.utils.config.parser import parse, read_flags
 
 NAMES = {
     "": "digits_cnn_ring8_dirichlet0.8_seed0",
@@ -20,11 +22,11 @@ NAMES = {
         "digits_cnn_ring8_dirichlet0.8_val_fraction0.2_dp_noise1_dtypefloat64_eval_every5_seed0",
     "--final_average --absent_workers 0.1 --init per_worker":
         "digits_cnn_ring8_dirichlet0.8_initper_worker_final_averageTrue_absent_workers0.1_seed0",
-    "--finetune 1 --step_ms 5 --worker_weights samples":
-        "digits_cnn_ring8_dirichlet0.8_worker_weightssamples_step_ms5_finetune1_seed0",
+    "--finetune 1 --step_ms 5 --worker_weights equal":
+        "digits_cnn_ring8_dirichlet0.8_step_ms5_finetune1_worker_weightsequal_seed0",
     "--partition shards --shards_per_worker 3 --model mlp --threads 1 --quiet": "digits_mlp_ring8_shards3_seed0",
     "--recipe skewed":
-        "digits_cnn_qg-base8_dirichlet0.8_qg_momentum0.7_worker_weightssamples_batch_size16_lr0.2_seed0",
+        "digits_cnn_qg-base8_dirichlet0.8_qg_momentum0.7_batch_size16_lr0.2_seed0",
     "--protocol ridge --model resnet18 --image_size 32":
         "digits_resnet18_ridge-base8_dirichlet0.8_image_size32_pretrainedTrue_trainablehead_epochs1_seed0",
     "--milestones 10 20 --scheduler multistep --gamma 0.5":
@@ -53,6 +55,22 @@ ORDER = """
 @pytest.mark.parametrize("flags", NAMES)
 def test_a_command_names_its_folder_as_it_did(flags):
     assert name_run(parse(Config, flags.split(), "")) == NAMES[flags]
+
+
+@pytest.mark.parametrize(("flags", "name", "stored"), [
+    ("", NAMES[""], {"worker_weights": "equal"}),
+    ("--worker_weights equal", NAMES[""], {"worker_weights": "equal"}),
+    ("--worker_weights samples", NAMES[""].replace("seed", "worker_weightssamples_seed"), {}),
+    ("--mode all --recipe skewed", "digits_cnn_qg-all8_dirichlet0.8_qg_momentum0.7_worker_weightssamples_batch_size16_"
+     "lr0.2_seed0", {"logit_adjustment": 0.0}),
+])  # fmt: skip
+def test_a_command_continues_the_run_that_it_began_with_older_defaults(flags, name, stored, tmp_path):
+    words = [*flags.split(), "--resume", "--results_dir", str(tmp_path)]
+    config = parse(Config, words, "")
+    record = {"format": 19, "config": config.to_json() | stored, "execution": {}, "identity": {}}
+    (tmp_path / name / "stage1").mkdir(parents=True)
+    (tmp_path / name / "stage1/config.json").write_text(json.dumps(record))
+    assert resolve_config(config, read_flags(Config, words, "")) == dataclasses.replace(config, run_name=name, **stored)
 
 
 def test_flags_keep_their_order():

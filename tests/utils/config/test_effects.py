@@ -42,7 +42,6 @@ EXAMPLES: dict[str, list[tuple[str, str]]] = {
     ],
     "worker_weights": [
         ("--worker_weights samples --protocol fedavg", "--worker_weights samples"),
-        ("--worker_weights samples --num_workers 1", "--worker_weights samples"),
     ],
     "absent_workers": [("--absent_workers 0.1 --protocol fedavg", "--absent_workers 0.1")],
     "lost_messages": [
