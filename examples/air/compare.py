@@ -37,7 +37,7 @@ from decentralized.workers.evaluation import predictions
 COMMON = "--dataset_name air --model lstm --target consensus --resume --quiet --no-plots".split()
 STATIONS = "--partition natural --batch_size 8 --epochs 6".split()
 WAYS = {
-    "gossip, 8 nearest": [*STATIONS, *"--lr 0.2 --mode nearest --neighbors 8".split()],
+    "gossip, 8 nearest": [*STATIONS, *"--lr 0.2 --mode nearest --neighbors 8 --worker_weights equal".split()],
     "fedavg, 6 rounds": [*STATIONS, *"--lr 0.1 --protocol fedavg".split()],  # a round is an epoch
     "local": [*STATIONS, *"--lr 0.02 --protocol local".split()],
     "centralized": "--protocol local --num_workers 1 --partition iid --batch_size 128 --epochs 3 --lr 0.1".split(),
