@@ -7,13 +7,15 @@ from __future__ import annotations
 
 import math
 import re
-from collections.abc import Callable, Sequence
+import unicodedata
+from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
 from decentralized.storage.run_files import write_atomically
 from decentralized.storage.run_result import spell_metric
 from decentralized.utils.errors import UsageError
+from decentralized.utils.process.progress import say
 from decentralized.visualization.paper_columns import choose_columns
 from decentralized.visualization.reading.run_names import name_data, spell_flag, spell_settings
 from decentralized.visualization.reading.run_rows import FIGURES, Row, find_best, group_comparable
@@ -38,12 +40,25 @@ LATEX_START = r"""% \input{%NAME%} in a paper that loads booktabs, or compile th
   \begin{document}
 \fi
 """
+XELATEX_FONT = r"""  \usepackage{fontspec}
+  \setmainfont{DejaVu Serif}
+  \tracinglostchars=3  % a letter that the font lacks is an error
+"""
 LATEX = {
     "\\": r"\textbackslash{}", "{": r"\{", "}": r"\}", "$": r"\$", "&": r"\&", "#": r"\#", "%": r"\%", "_": r"\_",
     "^": r"\textasciicircum{}", "~": r"\textasciitilde{}", "<": r"\textless{}", ">": r"\textgreater{}",
     "|": r"\textbar{}", '"': r'\texttt{"}', "`": r"\textasciigrave{}", "'": r"\textquotesingle{}",
     "[": "{[}", "*": "{*}", "±": r"$\pm$", "–": "--", "−": "$-$", "…": r"\ldots{}",
+    "≤": r"$\leq$", "≥": r"$\geq$", "≈": r"$\approx$",
 }  # fmt: skip
+# pdfLaTeX has Greek only in formulas. It has no commands for the letters that look Latin.
+GREEK = r"""\alpha \beta \gamma \delta \varepsilon \zeta \eta \theta \iota \kappa \lambda \mu \nu \xi o \pi \rho
+    \varsigma \sigma \tau \upsilon \varphi \chi \psi \omega \vartheta \phi \epsilon \Gamma \Delta \Theta \Lambda \Xi \Pi
+    \Sigma \Upsilon \Phi \Psi \Omega""".split()
+LATEX |= {letter: f"${name}$" for letter, name in zip("αβγδεζηθικλμνξοπρςστυφχψωϑϕϵΓΔΘΛΞΠΣΥΦΨΩ", GREEK, strict=True)}
+LATEX |= dict(zip("ΑΒΕΖΗΙΚΜΝΟΡΤΧ", "ABEZHIKMNOPTX", strict=True))
+# Without packages, pdfLaTeX stops at these letters: all but ASCII, most of Latin, and some punctuation.
+FOREIGN = re.compile("[^\0-\u017fȘșȚț—‘’“”†‡•‰€™]|[«»ÐÞðþĄąĐđĘęĦħĮįĸĿŀŉŊŋŦŧŲųſ]")
 
 
 @dataclass(frozen=True)
@@ -64,16 +79,16 @@ class _Table:
 def write_paper_table(path: Path, rows: Sequence[Row], columns: Sequence[str] | None = None) -> Path:
     """Write a table of runs, with mean and deviation of the metric over seeds; the best on the same data in bold.
 
-    ``columns``: names as for --columns; by default the few that tell the runs apart. The suffix of the path decides on
+    ``columns``: names as for --columns; by default those that tell the runs apart. The suffix of the path decides on
     the format. Raises UsageError where it is neither .tex nor .md.
     """
-    formats: dict[str, Callable[[_Table], str]] = {".tex": _write_latex, ".md": _write_markdown}
-    if path.suffix.lower() not in formats:
+    if path.suffix.lower() not in (".tex", ".md"):
         raise UsageError(f"--table {path}: give the name of a .tex (LaTeX) or .md (Markdown) file")
-    text = formats[path.suffix.lower()](_read_rows(rows, _list_columns(rows, columns)))
+    table = _read_rows(rows, _list_columns(rows, columns))
     if path.suffix.lower() == ".tex":
-        text = text.replace("%NAME%", re.sub(r"[^\w.-]", "", path.name), 1)
-    write_atomically(path, lambda file: file.write(text.encode(errors="replace")))
+        write_latex_file(path, _write_latex(table), comments=())
+    else:
+        write_atomically(path, lambda file: file.write(_write_markdown(table).encode(errors="replace")))
     return path
 
 
@@ -99,7 +114,7 @@ def _read_rows(rows: Sequence[Row], columns: Sequence[str]) -> _Table:
     best = find_best(rows) if "result" in columns else []
     is_best = [any(row is one for one in best) for row in rows]
     cells = [[text or UNKNOWN for text in line] for line in lines]
-    return _Table([name[:1].upper() + name[1:] for name in head], cells, is_best)
+    return _Table([name[:1].upper() + name[1:] if name[:1].isascii() else name for name in head], cells, is_best)
 
 
 def _spell_column(rows: Sequence[Row], column: str) -> list[str]:
@@ -140,9 +155,19 @@ def _spell_result(row: Row, alike: Sequence[Row]) -> str:
 
 
 def write_latex_file(path: Path, body: str, comments: Sequence[str]) -> None:
-    """Write the LaTeX of any table, after these comments."""
+    """Write the LaTeX of any table, after these comments. Say so, also in a comment, if it needs XeLaTeX."""
+    name = re.sub(r"[^\w.-]", "", path.name)
+    start = LATEX_START.replace("%NAME%", name)
+    if letters := list(dict.fromkeys(FOREIGN.findall(body))):
+        note = (
+            f"pdfLaTeX cannot print {' '.join(letters[:5])}: compile {name} with XeLaTeX, and name a font that has "
+            r"these letters in \setmainfont"
+        )
+        say(note)
+        comments = [note, *comments]
+        start = start.replace("  \\pagestyle", XELATEX_FONT + "  \\pagestyle")
     text = "".join(f"% {_clean_text(comment)}\n" for comment in comments)
-    text += _frame_latex(body).replace("%NAME%", path.name, 1)
+    text += f"{start}{body}\n\\finishtable\n"
     write_atomically(path, lambda file: file.write(text.encode(errors="replace")))
 
 
@@ -152,12 +177,7 @@ def _write_latex(table: _Table) -> str:
     for row, is_best in zip(table.rows, table.is_best, strict=True):
         cells = map(escape_latex, row)
         lines.append(" & ".join(rf"\textbf{{{cell}}}" if is_best else cell for cell in cells) + r" \\")
-    body = "\n".join([rf"\begin{{tabular}}{{{columns}}}", r"\toprule", *lines, r"\bottomrule", r"\end{tabular}"])
-    return _frame_latex(body)
-
-
-def _frame_latex(body: str) -> str:
-    return f"{LATEX_START}{body}\n\\finishtable\n"
+    return "\n".join([rf"\begin{{tabular}}{{{columns}}}", r"\toprule", *lines, r"\bottomrule", r"\end{tabular}"])
 
 
 def _write_markdown(table: _Table) -> str:
@@ -176,7 +196,8 @@ def _clean_text(text: str) -> str:
 
 def escape_latex(text: str) -> str:
     """Return a text that LaTeX prints as it is."""
-    text = re.sub("-(?=[-–])", "-\0", _clean_text(text))  # two hyphens would become a dash
+    text = unicodedata.normalize("NFC", _clean_text(text))  # an accent may be a character of its own
+    text = re.sub("-(?=[-–])", "-\0", text)  # two hyphens would become a dash
     return "".join(LATEX.get(letter, letter) for letter in text).replace("\0", "{}")
 
 
