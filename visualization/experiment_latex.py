@@ -58,10 +58,7 @@ def write_latex(path: Path, settings: Sequence[Setting], notes: Sequence[str]) -
     """Write the table. The best pruning of each row is bold. The caption and the notes are comments."""
     rows = [(setting, selection) for setting in settings for selection in setting.list_selections()]
     factors, constants = split_factors(rows)
-    factor_columns = [
-        [make_text(heading, LONGEST_HEADING), *(make_text(value, LONGEST_VALUE) for value in values)]
-        for heading, values in factors
-    ]
+    factor_columns = [make_column(heading, values) for heading, values in factors]
     headings, statistic = name_headings(settings)
     metrics = {setting.metric for setting in settings}
     title = ", ".join([f"test {name_metric(metrics.pop()) if len(metrics) == 1 else 'result'}", *constants, *statistic])
@@ -73,11 +70,25 @@ def write_latex(path: Path, settings: Sequence[Setting], notes: Sequence[str]) -
     size = next((size for size in FONT_SIZES if fits([*factor_columns, *results], size)), FONT_SIZES[-1])
     parts = split_results(factor_columns, results, size)
     tables = [format_tabular(factor_columns, part, title, size) for part in parts]
+    tables += tabulate_unequal_trainings(settings, size)
     look = rf"\begingroup\fontsize{{{size}}}{{{size + 2}}}\selectfont\setlength{{\tabcolsep}}{{{GAP / 2:g}pt}}%"
     body = "\n".join([look, "\n\\par\\medskip\\noindent\n".join(tables) + r"\endgroup"])
     subject = name_data_and_network([entry.stages[0] for setting in settings for entry in setting.entries.values()])
     comments = [subject, describe_table(settings), "bold: the best pruned mean" if title else "", *notes]
     write_latex_file(path, body, [comment for comment in comments if comment])
+
+
+def tabulate_unequal_trainings(settings: Sequence[Setting], size: float) -> list[str]:
+    """Return further tables with what the settings differ in besides the factors, such as the defaults of networks."""
+    if not settings[0].training:
+        return []
+    by_flags = {phrase_flags(setting.flags): setting.training for setting in settings}
+    names = [make_column("setting", list(by_flags))]
+    columns = [
+        make_column(spell_flag(name), [spell_value(name, training[name]) for training in by_flags.values()])
+        for name in settings[0].training
+    ]
+    return [format_tabular(names, part, "", size) for part in split_results(names, columns, size)]
 
 
 def split_factors(rows: Sequence[Row]) -> tuple[list[tuple[str, list[str]]], list[str]]:
@@ -102,7 +113,7 @@ def name_headings(settings: Sequence[Setting]) -> tuple[dict[str, str], list[str
     headings = {label: name_heading(settings, label) for label in list_columns(settings)}
     entries = [entry for setting in settings for entry in setting.entries.values()]
     methods = [entry for entry in entries if entry.selection and entry.method != RANDOM_SCORES]
-    if methods and all(all(entry.is_by_magnitude_S) for entry in methods):
+    if methods and all(all(entry.is_by_magnitude_S) and not entry.is_by_label_check for entry in methods):
         return {label: label for label in headings}, ["by the magnitude of the scores"]
     return headings, []
 
@@ -131,6 +142,11 @@ def make_text(text: str, letters: int) -> Cell:
             lines += textwrap.wrap(word.strip(), letters)
     lines = [line for line in lines if line] or [UNKNOWN]
     return Cell(list(map(escape_latex, lines)), max(map(measure_text, lines)))
+
+
+def make_column(heading: str, values: Sequence[str]) -> Column:
+    """Return a column of texts."""
+    return [make_text(heading, LONGEST_HEADING), *(make_text(value, LONGEST_VALUE) for value in values)]
 
 
 def make_results(heading: str, label: str, rows: Sequence[Row]) -> Column:

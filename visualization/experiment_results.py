@@ -21,10 +21,15 @@ from decentralized.storage import pruning_sentences
 from decentralized.storage.folder_reader import RunFolder
 from decentralized.storage.run_result import Metric
 from decentralized.storage.schema import Experiment, ExperimentRun, ExperimentStage
-from decentralized.utils.config.second_network import OF_A_NETWORK
 from decentralized.utils.registry import AUTO, RANDOM_SCORES, Share, list_recorded_selections
 from decentralized.utils.significance import LEVEL, Difference, correct_by_holm, subtract_seeds
-from decentralized.visualization.reading.run_names import number_alike, phrase_flags
+from decentralized.visualization.reading.run_names import number_alike, phrase_flags, read_seeds_row
+from decentralized.visualization.reading.varied_settings import (
+    OF_MACHINE,
+    OF_PRUNING,
+    choose_settings,
+    get_effective_setting,
+)
 
 ALL, RANDOM = "all samples", "random"
 STAGE1 = "stage 1"  # if its network is not that of the other trainings
@@ -60,6 +65,12 @@ class Entry:
     def is_by_magnitude_S(self) -> list[bool]:
         """Return in which seeds the negated scores would have kept the same samples. Random ones do not count."""
         return [bool(record.get("is_by_magnitude")) and self.method != RANDOM_SCORES for record in self.records_S]
+
+    @property
+    def is_by_label_check(self) -> bool:
+        """Return whether only the label check has removed samples, in all seeds."""
+        prunings = [{**record, "ratio": record["share"] or 1} for record in self.records_S]
+        return self.method != RANDOM_SCORES and all(map(pruning_sentences.is_by_label_check, prunings))
 
     @property
     def values_S(self) -> list[float]:
@@ -105,7 +116,7 @@ class Setting:
     is_guessing: bool
     seeds_S: list[int]
     has_picked_checks: bool = False
-    training: dict[str, Any] = field(default_factory=dict)  # the settings of stage 1 that follow from its network
+    training: dict[str, Any] = field(default_factory=dict)  # of stage 1: what else than flags differs between rows
 
     @property
     def seeds(self) -> int:
@@ -129,7 +140,8 @@ class Setting:
 
 def name_column(pruning: Mapping[str, Any]) -> str:
     """Return the name of a pruning in table.csv, such as "IF (influence)"."""
-    return pruning_sentences.name_pruning(pruning).replace(" selection)", ")")
+    by_method = {**pruning, "is_auto": False, "is_by_label_check": False}  # a column has one name in all seeds
+    return pruning_sentences.name_pruning(by_method).replace(" selection)", ")")
 
 
 def read_settings(folder: Path, experiment: Experiment) -> list[Setting]:
@@ -147,11 +159,26 @@ def read_settings(folder: Path, experiment: Experiment) -> list[Setting]:
     names = number_alike([setting.name for setting in settings], range(len(settings)))
     for setting, name in zip(settings, names, strict=True):
         setting.name = name
+    note_unequal_trainings(settings)
 
     tests = [(entry, entry.tested) for setting in settings for entry in setting.entries.values() if entry.tested]
     for (entry, _), p_value in zip(tests, correct_by_holm([test.p_value for _, test in tests]), strict=True):
         entry.p_value = p_value
     return settings
+
+
+def note_unequal_trainings(settings: Sequence[Setting]) -> None:
+    """Give each setting its values of what differs without being varied, such as the defaults of its network."""
+    stages = [next(iter(setting.entries.values())).stages[0] for setting in settings]
+    if len(set(stages)) < 2:
+        return
+    rows = [read_seeds_row([stage]) for stage in stages]
+    recorded = [row for row, stage in zip(rows, stages, strict=True) if RunFolder(stage).has_run]  # not deleted
+    shown = {"data", "seed", *OF_MACHINE, *OF_PRUNING, *(flag for setting in settings for flag in setting.flags)}
+    options = {name for row in rows for name in row.options}
+    names = [name for name in choose_settings(recorded) if name not in shown | options]
+    for setting, row in zip(settings, rows, strict=True):
+        setting.training = {name: get_effective_setting(row, name) for name in names}
 
 
 def get_share(stage: ExperimentStage) -> Share | None:
@@ -182,10 +209,8 @@ def read_setting(folder: Path, runs: Sequence[ExperimentRun], share: Share) -> S
     flags = runs[0]["settings"]
     seeds_S = [run["seed"] for run in runs]
     metric = Metric(**runs[0]["metric"])
-    config = RunFolder(folder / runs[0]["folder"] / runs[0]["stages"][0]["folder"]).read_setup()["config"]
-    training = {name: config[name] for name in ("model", *OF_A_NETWORK) if name in config and name not in flags}
     name = phrase_flags(flags)
-    return Setting(name, flags, share, metric, entries, has_guessed, seeds_S, has_picked_checks, training)
+    return Setting(name, flags, share, metric, entries, has_guessed, seeds_S, has_picked_checks)
 
 
 def identify_stage(stage: ExperimentStage) -> tuple[str, str | None]:

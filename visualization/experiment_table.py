@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 from collections import Counter
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 
 import numpy as np
@@ -18,6 +18,7 @@ from decentralized.utils.wording import count_noun
 from decentralized.visualization.experiment_results import RANDOM, Entry, Setting
 from decentralized.visualization.paper_table import UNKNOWN
 from decentralized.visualization.reading.run_names import phrase_flags
+from decentralized.visualization.reading.varied_settings import spell_setting
 from decentralized.visualization.spreadsheet import write_table
 
 FLIPPED = "flipped labels left in the training data"
@@ -54,9 +55,17 @@ def tabulate_settings(settings: Sequence[Setting]) -> list[list[str]]:
     return [[headings.get(name, name) for name in head], *rows]
 
 
+def is_label_check(settings: Sequence[Setting], label: str) -> bool:
+    """Return whether only the label check has removed samples, in all cells of a column."""
+    entries = [entry for setting in settings for entry in setting.entries.values() if entry.label == label]
+    return bool(entries) and all(entry.is_by_label_check for entry in entries)
+
+
 def name_heading(settings: Sequence[Setting], label: str) -> str:
     """Return the heading of a column. It says if the sign of the scores had no say, in all cells or in starred ones."""
     entries = [entry for setting in settings for entry in setting.entries.values() if entry.label == label]
+    if is_label_check(settings, label):
+        return f"label check (for {label})"
     is_by_magnitude = [flag for entry in entries for flag in entry.is_by_magnitude_S]
     if not any(is_by_magnitude):
         return label
@@ -139,16 +148,13 @@ def describe_table(settings: Sequence[Setting]) -> str:
 
 
 def describe_unequal_trainings(settings: Sequence[Setting]) -> list[str]:
-    """Return a line for each row, if the rows have different defaults because their data or networks differ."""
-    trainings = {phrase_flags(setting.flags): setting.training for setting in settings if setting.training}
-    first = next(iter(trainings.values()), {})
-    names = [name for name in first if any(training.get(name) != first[name] for training in trainings.values())]
-    if not names:
-        return []
-    return [
-        f"{row} trains with {', '.join(f'{name} {training.get(name)}' for name in names)}"
-        for row, training in trainings.items()
-    ]
+    """Return a line for each row, if the rows differ in more than was varied."""
+    lines = []
+    for setting in settings:
+        values = [f"{name} {spell_setting(value)}" for name, value in setting.training.items() if value is not None]
+        if values:
+            lines.append(f"{phrase_flags(setting.flags)} trains with {', '.join(values)}")
+    return list(dict.fromkeys(lines))
 
 
 def list_table_notes(settings: Sequence[Setting], experiment: Experiment) -> list[str]:
@@ -158,13 +164,8 @@ def list_table_notes(settings: Sequence[Setting], experiment: Experiment) -> lis
     notes += [*describe_statistics(settings), *describe_unequal_trainings(settings)]
     for metric in dict.fromkeys(setting.metric for setting in settings):
         notes += filter(None, [describe_detectable(settings, metric), describe_rule_gains(settings, metric)])
-    for setting in settings:
-        if setting.is_guessing:
-            notes.append(f"{setting.name}: no verdict, because a model on all samples is no better than guessing")
-        if setting.has_picked_checks:
-            notes.append(f"{setting.name}: {pruning_sentences.PICKED}")
-        if setting.seeds < seeds:
-            notes.append(f"{setting.name}: only {count_noun(setting.seeds, 'seed')} finished")
+    notes += list_withheld(settings)
+    notes += [f"{row.name}: only {count_noun(row.seeds, 'seed')} finished" for row in settings if row.seeds < seeds]
     for training in filter(None, dict.fromkeys(run["training"] for run in experiment["runs"])):
         notes.append(f"stage 2 was trained with {training}")
         if pruning_sentences.CONTINUED in training:
@@ -208,6 +209,33 @@ def list_table_notes(settings: Sequence[Setting], experiment: Experiment) -> lis
     if experiment["failed"]:
         notes.append(f"failed and left out: {', '.join(experiment['failed'])}")
     return notes
+
+
+def list_withheld(settings: Sequence[Setting]) -> list[str]:
+    """Return why rows have no verdict."""
+    notes = []
+    for setting in settings:
+        if setting.is_guessing:
+            notes.append(f"{setting.name}: no verdict, because a model on all samples is no better than guessing")
+        if setting.has_picked_checks:
+            notes.append(f"{setting.name}: {pruning_sentences.PICKED}")
+    return notes
+
+
+def spell_marks(settings: Sequence[Setting], labels: Mapping[str, str]) -> list[str]:
+    """Return the verdict of the table in words, for the caption of a figure. ``labels``: new names of trainings."""
+    marked_rows = []
+    for setting in settings:
+        for selection in setting.list_selections():
+            marks = {name: setting.choose_mark(entry) for name, entry in setting.select_entries(selection).items()}
+            if marked := [f"{labels.get(name, name)} ({mark})" for name, mark in marks.items() if mark]:
+                row = f"{setting.name}, selection {selection}" if len(setting.list_selections()) > 1 else setting.name
+                marked_rows.append(f"{row}: {', '.join(marked)}")
+    notes = explain_marks(settings)
+    if marked_rows:
+        notes[0] = f"marks: {notes[0]}"
+        notes.insert(1, "; ".join(marked_rows))
+    return [*notes, *list_withheld(settings)]
 
 
 def explain_controls(settings: Sequence[Setting]) -> list[str]:
@@ -286,6 +314,7 @@ def write_csv(path: Path, settings: Sequence[Setting]) -> None:
     for setting in settings:
         row: dict[str, object] = {
             **setting.flags,
+            **{name: spell_setting(value) for name, value in setting.training.items()},
             "kept": setting.share,
             "metric": setting.metric.name,
             "seeds": setting.seeds,

@@ -1,4 +1,4 @@
-"""Choose the columns of a table for a paper: the few that tell its runs apart."""
+"""Choose the columns of a table for a paper: those that tell its runs apart."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from decentralized.visualization.reading.varied_settings import choose_settings,
 
 
 def choose_columns(rows: Sequence[Row]) -> list[str]:
-    """Return the default columns: the settings that were varied, and the result.
+    """Return the default columns: the settings that differ, and the result.
 
     Names are there where a user gave them all, or where no setting tells two rows apart.
     """

@@ -268,6 +268,6 @@ def _label_row(row: Row, name: str) -> str:
 
 
 def _list_page_columns(rows: Sequence[Row]) -> list[str]:
-    """Return the default columns of a page: the varied settings and the results first, then all else that differs."""
+    """Return the default columns of a page: the settings that differ, the results, and those of the machine."""
     settings = choose_settings(rows)
     return [*settings, "result", *_list_details(rows), *list_left_out(rows, settings)]

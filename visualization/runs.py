@@ -26,7 +26,7 @@ __all__ = ["Row", "chosen", "differing", "find_best", "find_runs", "main", "sort
 
 EXAMPLES = """
 examples:
-  python -m visualization.runs results                          every run, with the settings that were varied
+  python -m visualization.runs results                          every run, with the settings that differ
   python -m visualization.runs results --sort accuracy          the best first
   python -m visualization.runs results --where mode=ring lr=0.1 those with these settings
   python -m visualization.runs results --csv runs.csv           every setting and value, in full precision

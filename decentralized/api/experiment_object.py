@@ -52,13 +52,14 @@ class Experiment:
     def table(self) -> pd.DataFrame:
         """Return a table with a row for each setting, method, share and seed.
 
-        Its columns are the settings that vary, ``method``, ``selection``, ``keep``, ``seed``, the test result, such as
-        ``test_accuracy``, and the training's ``folder``. ``mark`` and ``p_value`` are the same in all seeds: they
+        Its columns are the settings that differ, ``method``, ``selection``, ``keep``, ``seed``, the test result, such
+        as ``test_accuracy``, and the training's ``folder``. ``mark`` and ``p_value`` are the same in all seeds: they
         compare the method with random scores, after Holm's correction.
         """
         rows = {}
         for setting in self._settings:
             flags = {"graph" if name == "mode" else name: parse_value(text) for name, text in setting.flags.items()}
+            flags |= setting.training
             for entry in setting.entries.values():
                 for seed, value, stage in zip(setting.seeds_S, entry.values_S, entry.stages, strict=True):
                     rows[stage, entry.method] = flags | {  # under auto, stage 1 may stand for several
@@ -79,7 +80,7 @@ class Experiment:
         """Return a Matplotlib figure with a panel for each setting. Its ``get_label()`` returns the caption.
 
         - ``name``: "accuracy" draws the test result against the kept share, and is the default with several shares.
-          "loss" draws the test loss over the epochs.
+          "loss" draws the test loss over the epochs, and the final test results beside it.
         - ``names``: new names of curves, as in ``{"my_score": "Ours"}``.
         - ``width``: in inches. 3.4 fits one column of many journals.
         """

@@ -95,13 +95,12 @@ def test_mixed_runs_are_compact_and_compete_on_their_data(tmp_path):
     assert [line[0] for line in cells] == ["**digits**", "digits", "**data.csv (1)**", "data.csv (1)", "data.csv (2)"]
     first, second, left_out, advice = list_notes(rows[::-1])
     assert "(1) is /home/me/a/data.csv" in first and "(2) is /home/me/b/data.csv" in second
-    assert "label_column" in left_out and "threads" in left_out and advice.endswith("--columns data lr result")
+    assert left_out.endswith(": threads.") and advice.endswith("--columns data lr result")
 
 
 @pytest.mark.parametrize(
     ("one", "other", "head"),
-    [({}, {"model": "resnet9_pooled", "lr": 0.1}, ["Network"]),
-     ({}, {"model": "resnet9_pooled", "lr": 0.3}, ["Network", "Learning rate"]),
+    [({}, {"model": "resnet9_pooled", "lr": 0.1}, ["Network", "Learning rate"]),
      ({"protocol": "gossip"}, {"protocol": "fedavg", "mode": "all"}, ["Algorithm"]),
      ({}, {"seed": 1}, ["Seed"]), ({"threads": 1}, {"threads": 2}, ["Threads"]), ({}, {}, ["Run"])],
 )  # fmt: skip
@@ -110,11 +109,11 @@ def test_what_tells_two_runs_apart(tmp_path, one, other, head):
     assert read_markdown(write_paper_table(tmp_path / "t.md", rows))[0][:-1] == head
 
 
-def test_of_many_settings_those_stay_that_tell_rows_apart(tmp_path):
+def test_many_settings_all_get_a_column(tmp_path):
     names = ("epochs", "batch_size", "wd", "momentum", "max_train", "patience")
     rows = [make_unnamed(k / 10, **dict.fromkeys(names, 1 + k // 2), warmup_step=k % 2) for k in range(4)]
     head = read_markdown(write_paper_table(tmp_path / "t.md", rows))[0]
-    assert len(head) == 6 and "Warmup step" in head and "Run" not in head
+    assert len(head) == 8 and "Warmup step" in head and "Run" not in head
 
 
 def test_chosen_columns_have_no_paths(tmp_path):
@@ -142,6 +141,16 @@ def test_moved_and_resized_data_are_the_same_and_changed_ones_are_not():
         assert find_best([first, other]) == [other] * is_same
 
 
+@pytest.mark.parametrize("name, latex, is_foreign", [
+    ("α ≤ 5 μg", r"$\alpha$ $\leq$ 5 $\mu$g", False), ("Zu\u0308rich", "Zürich", False), ("价格", "价格", True),
+    ("Gdańsk, Częstochowa", "Gdańsk, Częstochowa", True),
+])  # fmt: skip
+def test_greek_is_translated_and_other_scripts_ask_for_xelatex(tmp_path, capsys, name, latex, is_foreign):
+    path = write_paper_table(tmp_path / "t.tex", [make_row(name, [0.5])])
+    assert read_latex(path)[1][0] == latex
+    assert ("XeLaTeX" in capsys.readouterr().err) == ("fontspec" in path.read_text(encoding="utf-8")) == is_foreign
+
+
 def test_other_formats_are_refused(tmp_path):
     with pytest.raises(UsageError, match="give the name of a .tex"):
         write_paper_table(tmp_path / "t.xlsx", ROWS)
@@ -150,7 +159,7 @@ def test_other_formats_are_refused(tmp_path):
 @pytest.mark.skipif(not shutil.which("pdflatex"), reason="needs pdflatex with booktabs")
 @pytest.mark.parametrize("is_alone", [True, False])
 def test_latex_compiles_alone_and_in_a_paper(tmp_path, is_alone):
-    write_paper_table(tmp_path / "t.tex", ROWS)
+    write_paper_table(tmp_path / "t.tex", [*ROWS, make_row("".join(LATEX), [0.1])])
     paper = r"\documentclass{article}\usepackage{booktabs}\begin{document}\input{t}after\end{document}"
     (tmp_path / "paper.tex").write_text(paper)
     words = ["pdflatex", "-halt-on-error", "-interaction=batchmode", "t.tex" if is_alone else "paper.tex"]

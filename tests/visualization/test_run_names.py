@@ -31,6 +31,20 @@ def test_runs_are_named_by_what_differs(other, names):
     assert name_rows([make_row(), make_row(**other)]) == names
 
 
+@pytest.mark.parametrize(
+    ("one", "other", "names"),
+    [({"logit_adjustment": 1.0}, {"logit_adjustment": 0.0}, ["logit adjustment 1", "logit adjustment 0"]),
+     ({"logit_adjustment": 1.0}, {}, ["logit adjustment 1", ""]),  # a run from before that flag
+     ({"logit_adjustment": 0.0}, {}, ["", ""]), ({"seed": 0}, {"seed": 1}, ["seed 0", "seed 1"]),
+     ({"threads": 1}, {"threads": 2}, ["", ""]), ({"seed": 0, "seeds": 2}, {"seed": 2}, ["", ""])],
+)  # fmt: skip
+def test_no_setting_that_changes_results_is_hidden(one, other, names):
+    rows = [make_row(**one), make_row(mode="all", **other)]
+    expected = [", ".join(filter(None, pair)) for pair in zip(("ring", "all-to-all"), names, strict=True)]
+    assert name_rows(rows) == expected
+    assert len(choose_columns(rows)) == len(table(rows).split("test accuracy")[0].split()) + 1 == 2 + any(names)
+
+
 def test_a_table_for_a_paper_has_no_folders_of_seeds():
     rows = [make_row(), make_row(**PRUNED), make_row(**PRUNED | {"selection": "top"}), make_row(mode="all")]
     assert choose_columns(rows) == ["mode", "pruning", "kept", "result"]

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any
 
 from decentralized.storage.folder_reader import RunFolder
-from decentralized.storage.pruning_sentences import KEEPING_ALL, format_share, name_pruning
+from decentralized.storage.pruning_sentences import KEEPING_ALL, format_share, name_pruning, spell_method
 from decentralized.storage.stage_folders import seeds_or_stage
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.files import PathLike
@@ -151,18 +151,24 @@ def list_own_names(rows: Sequence[Row]) -> list[str]:
 def spell_settings(rows: Sequence[Row], name: str) -> list[str]:
     """Return for each run a setting as a reader expects it; empty where it does not apply to the run."""
     if name == "pruning":
-        return [_spell_pruning(row) for row in rows]
+        return _spell_prunings(rows)
     values = [varied_settings.get_effective_setting(row, name) for row in rows]
     texts = [spell_value(name, value) for value in values]
     return number_alike(texts, [varied_settings.spell_setting(value) for value in values])
 
 
-def _spell_pruning(row: Row) -> str:
-    method = row.config.get("pruning")
-    if method is None:
-        return "none"
-    pruning = {"algorithm": str(method), "selection": row.config.get("selection")}
-    return name_pruning(pruning | {"is_centred": row.is_centred, "is_control": row.is_control})
+def _spell_prunings(rows: Sequence[Row]) -> list[str]:
+    """Return what has pruned each run. Where the label check alone did so for several methods, each is named too."""
+    methods = {row.config["pruning"] for row in rows if row.is_by_label_check}
+    texts = []
+    for row in rows:
+        method = row.config.get("pruning")
+        pruning = {"algorithm": str(method), "selection": row.config.get("selection")}
+        text = name_pruning(pruning | {"is_centred": row.is_centred, "is_control": row.is_control})
+        if row.is_by_label_check:
+            text = f"label check (for {spell_method(str(method))})" if len(methods) > 1 else "label check"
+        texts.append("none" if method is None else text)
+    return texts
 
 
 def spell_value(name: str, value: object) -> str:

@@ -25,7 +25,7 @@ from decentralized.utils.errors import UsageError
 from decentralized.utils.registry import BASELINES
 from decentralized.utils.user_code import parse_options
 from decentralized.visualization.drawing.measures import setting_text
-from decentralized.visualization.reading.stage_groups import group_stages, is_control
+from decentralized.visualization.reading.stage_groups import group_stages, is_by_label_check, is_control
 
 DEEPEST = 6  # folders below the one that is named
 PRUNED = ("prune_steps", "val_folds", "prune_scope", "stage2_from", *OF_SCORES)  # these say how a stage 2 was pruned
@@ -65,7 +65,7 @@ class Row:
     test_corrections: str = ""
     is_centred: bool | None = None  # the scores that have pruned it
     is_control: bool = False
-    origins: dict[str, str] | None = None  # of its settings, where they are recorded
+    is_by_label_check: bool = False  # no score has removed a sample
 
     @property
     def source(self) -> tuple[str, str]:
@@ -172,8 +172,8 @@ def read_row(label: str, folder: Path, stages: Sequence[RunFolder]) -> Row:
     row = Row(label, folder, config, metric, values, *costs, options=options)
     row.is_centred = pruning.get("is_centred")
     row.is_control = is_control(stages[0].path)
+    row.is_by_label_check = is_by_label_check([stage.path for stage in stages])
     record = read_json(stages[0].config_path) if stages[0].has_run else {}
-    row.origins = record["origins"] if isinstance(record.get("origins"), dict) else None
     with contextlib.suppress(KeyError, TypeError):  # the record has no digests
         data = record["identity"]["data"]
         row.test_digests = str(data["test_inputs"]), str(data["test_labels"])
@@ -236,10 +236,15 @@ def number_data(rows: Sequence[Row]) -> list[int]:
     return numbers
 
 
+def list_settings(rows: Sequence[Row]) -> list[str]:
+    """Return the settings that say how any of these runs was trained, in the order of the flags."""
+    return list(dict.fromkeys(name for row in rows for name in row.config if name not in ASIDE))
+
+
 def differing(rows: Sequence[Row]) -> list[str]:
     """Return the settings in which the runs that have them differ, in the order of the flags. A run without an option
     differs from one that sets it."""
-    names = dict.fromkeys(name for row in rows for name in row.config if name not in ASIDE)
+    names = list_settings(rows)
     options = {name for row in rows for name in row.options}
     having = {name: [row for row in rows if name in row.config or name in options] for name in names}
     having |= {name: [row for row in having.get(name, ()) if not row.config.get("pruning")] for name in OWN_FILES}

@@ -13,8 +13,8 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
+from decentralized.storage import pruning_sentences
 from decentralized.storage.folder_reader import RunFolder
-from decentralized.storage.pruning_sentences import is_unchanged
 from decentralized.storage.run_files import read_json
 from decentralized.storage.schema import Evaluation
 from decentralized.storage.stage_folders import is_stage, seeds_of, seeds_or_stage, stages_of
@@ -85,6 +85,18 @@ def is_control(stage: Path) -> bool:
     return method in CONTROLS and setup["config"].get("pruning_algorithm") != method and not is_compared
 
 
+def is_by_label_check(stages: Sequence[Path]) -> bool:
+    """Return whether only the label check has removed samples, in this stage 2 of each seed."""
+    for stage in map(RunFolder, stages):
+        pruning = stage.read_setup()["pruning"] or {}
+        path = stage.parent.locate_comparison(stage.path.name.removeprefix("stage2_"))
+        if pruning.get("is_auto") and path.is_file():
+            pruning = RunFolder.read_comparison(path)
+        if not pruning_sentences.is_by_label_check(pruning):
+            return False
+    return True
+
+
 def add_costs(line: Evaluation, costs: dict[str, float]) -> Evaluation:
     """Return an evaluation with earlier time and bytes added. It has none where those are unknown."""
     totals = {name: line[name] + cost for name, cost in costs.items() if line.get(name) is not None}
@@ -116,7 +128,7 @@ def list_unpruned_seeds(folder: Path, stage_name: str) -> list[RunFolder]:
     stages = []
     for seed in seeds_of(folder):
         comparisons = map(read_json, seed.glob(f"comparison_{pruning}.json"))
-        if not (seed / stage_name).exists() and any(map(is_unchanged, comparisons)):
+        if not (seed / stage_name).exists() and any(map(pruning_sentences.is_unchanged, comparisons)):
             stages.append(RunFolder(seed).stage1)
     return stages
 

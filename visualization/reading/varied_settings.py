@@ -1,4 +1,5 @@
-"""Find the few settings that were varied among runs, as opposed to those that only follow from them."""
+"""Find the settings in which runs differ. Tables and legends show all of them, also those that only follow from
+defaults, since any of them may explain a difference in the results."""
 
 from __future__ import annotations
 
@@ -6,50 +7,53 @@ import dataclasses
 from collections import Counter
 from collections.abc import Sequence
 
-from decentralized.storage.origin_names import COMPUTED, GIVEN
 from decentralized.utils.args import Config
 from decentralized.utils.config.conditions import without_effect
-from decentralized.utils.config.defaults import find_default
 from decentralized.utils.errors import UsageError
 from decentralized.visualization.drawing.measures import setting_text
-from decentralized.visualization.reading.run_rows import MACHINE, OWN_FILES, Row, differing, number_data
+from decentralized.visualization.reading.run_rows import MACHINE, OWN_FILES, Row, differing, list_settings, number_data
 
-MOST_SETTINGS = 5  # with the data
 DEFAULTS = {flag.name: flag.default for flag in dataclasses.fields(Config)}
 OF_MACHINE = {
     flag.name for flag in dataclasses.fields(Config)
     if flag.metadata["group"] in MACHINE and not flag.metadata["changes_results"]
 }  # fmt: skip
 OF_DATA = ("dataset_name", "dataset_path")  # the column 'data' stands for both
-LEADING = ("dataset_name", "model", "protocol")  # defaults of other settings follow from these
-CAUSES = (*LEADING, "partition", "alpha", "pretrained", "trainable", "optimizer", "epochs")  # none of them is a file
 UNREADABLE = (UsageError, AttributeError, TypeError, ValueError)  # of settings that another version or a hand wrote
 OF_PRUNING = ("pruning", "kept")  # 'pruning' stands for the method and its selection
 OF_STAGE1 = ("patience", "max_rounds")  # a stage 2 gets these from the length of its stage 1
 
 
 def choose_settings(rows: Sequence[Row]) -> list[str]:
-    """Return the settings that name these runs: "data" where it differs, those that were varied, and the pruning.
+    """Return the settings that name these runs: "data" where it differs, all others that differ, and the pruning.
 
-    Where runs would look alike, any other setting that tells them apart is added, such as the seed.
+    A setting that changes no result is added only where runs would look alike without it.
     """
-    numbers = number_data(rows)
-    data = ["data"] if len(set(numbers)) > 1 else []
+    data = ["data"] if len(set(number_data(rows))) > 1 else []
     pruning = list(OF_PRUNING) if any(row.config.get("pruning") for row in rows) else []
-    candidates = [name for name in differing(rows) if name not in (*OF_DATA, *OF_PRUNING)]
-    varied = [name for name in candidates if name not in OF_MACHINE and _is_varied(rows, numbers, name)]
-    texts = {name: _list_values(rows, name) for name in (*data, *pruning, *candidates, "seed")}
-    taken = data + pruning
-
-    def count_different(*more: str) -> int:
-        return len(set(zip(*(texts[name] for name in (*taken, *more)), strict=True))) or 1
-
-    for _ in range(min(len(varied), MOST_SETTINGS - len(data))):
-        taken.append(max((name for name in varied if name not in taken), key=count_different))
-    for name in (*varied, "seed", *candidates):
-        if count_different(name) > count_different():
+    names = [name for name in (*list_settings(rows), "seed") if name not in (*OF_DATA, *OF_PRUNING)]
+    recorded = differing(rows)
+    taken = [*data, *pruning]
+    taken += [name for name in names if name not in OF_MACHINE and _differs(rows, name, name in recorded)]
+    for name in [name for name in ("seed", *recorded) if name in names and name not in taken]:
+        if len(set(list_keys(rows, [*taken, name]))) > len(set(list_keys(rows, taken))):
             taken.append(name)
-    return [name for name in (*data, *candidates, "seed", *pruning) if name in taken]
+    return [name for name in (*data, *names, *pruning) if name in taken]
+
+
+def _differs(rows: Sequence[Row], name: str, is_recorded_differently: bool) -> bool:
+    """Return whether a setting differs among the runs that it applies to. A run that is older than a flag has trained
+    as with its plain default."""
+    if name not in DEFAULTS:  # an option of the user's code, or a flag of the pruning
+        return is_recorded_differently
+    if name in (*OF_STAGE1, *OWN_FILES):
+        rows = [row for row in rows if not row.config.get("pruning")]
+    if name == "seed":  # a mean over seeds has none
+        rows = [row for row in rows if row.config.get("seeds", 1) == 1]
+    texts = [spell_setting(row.config.get(name, DEFAULTS[name])) for row in rows]
+    if len(set(texts)) < 2:
+        return False
+    return len({text for text, row in zip(texts, rows, strict=True) if has_effect(row, name)}) > 1
 
 
 def find_alike(rows: Sequence[Row], settings: Sequence[str]) -> list[bool]:
@@ -86,8 +90,8 @@ def get_effective_setting(row: Row, name: str) -> object:
 
 
 def list_left_out(rows: Sequence[Row], columns: Sequence[str]) -> list[str]:
-    """Return the settings in which the runs differ and that these columns do not show."""
-    return [name for name in differing(rows) if name not in columns and name not in OF_DATA]
+    """Return the settings of the machine in which the runs differ, and that these columns do not show."""
+    return [name for name in differing(rows) if name in OF_MACHINE and name not in columns]
 
 
 def has_effect(row: Row, name: str) -> bool:
@@ -100,31 +104,3 @@ def has_effect(row: Row, name: str) -> bool:
         return not any(without_effect(config, {name: None}))
     except UNREADABLE:
         return True
-
-
-def _is_varied(rows: Sequence[Row], numbers: Sequence[int], name: str) -> bool:
-    """Return whether a setting was varied among runs on the same data or files, and not just by their defaults."""
-    if any(name in row.options for row in rows):
-        return True
-    groups: dict[object, list[Row]] = {}
-    for row, number in zip(rows, numbers, strict=True):
-        if name in OF_STAGE1 and row.config.get("pruning"):
-            continue
-        if name in row.config and has_effect(row, name):
-            groups.setdefault(number, []).append(row)
-            groups.setdefault(row.source, []).append(row)
-    varied = (group for group in groups.values() if len({spell_setting(row.config[name]) for row in group}) > 1)
-    return any(not _is_default(row, name) for group in varied for row in group)
-
-
-def _is_default(row: Row, name: str) -> bool:
-    """Return whether a setting has the value that follows from the data, the network and the algorithm of a run."""
-    if name not in DEFAULTS or name in LEADING:
-        return False
-    if row.origins is not None:
-        return row.origins.get(name) not in (GIVEN, COMPUTED)
-    try:
-        causes = {cause: row.config.get(cause, DEFAULTS[cause]) for cause in CAUSES}
-        return bool(row.config[name] == find_default(Config, causes, name))
-    except UNREADABLE:
-        return False
