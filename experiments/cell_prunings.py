@@ -74,7 +74,7 @@ SCORING, EXACT_SCORING = 0.4, 1.5  # the time of a method's scores and selection
 # Of a comparison, the table repeats:
 CAVEATS = (
     "check_failure", "no_harm", "triage", "is_reweighted", "judge", "judge_accuracy", "removed_by", "is_centred",
-    "fallbacks", "is_by_magnitude",
+    "fallbacks", "is_by_magnitude", "is_by_label_check",
 )  # fmt: skip
 
 

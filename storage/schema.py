@@ -169,6 +169,7 @@ class Comparison(TypedDict):
     lacks_own_tests: bool | None  # its results are without the test samples of the dropped owners
     check_failure: str | None
     no_harm: list[str] | None
+    is_by_label_check: bool | None  # auto has found no harmful sample
     is_by_magnitude: bool | None  # the negated scores would keep the same samples
     triage: dict[str, list[float]] | None  # the shares for which each of its rules has chosen
     control_flags: list[str] | None  # that repeat the pruning beside random scores
@@ -204,6 +205,7 @@ class ExperimentStage(TypedDict):
     tie_note: str | None  # how many of the kept samples ties have decided
     check_failure: str | None  # why the labels were not checked
     no_harm: list[str] | None  # what follows where the test of harm has found nothing
+    is_by_label_check: bool | None
     is_by_magnitude: bool | None
     triage: dict[str, list[float]] | None
     is_reweighted: bool | None  # unlike in stage 1, its workers count by their samples

@@ -73,6 +73,7 @@ class Selection:
     corrected: Annotated[list[Correction], Key(default=[])] = dataclasses.field(default_factory=list)
     has_picked_checks: Annotated[bool, Key(default=False)] = False
     harmful_owners: Annotated[list[str], Key(default=[])] = dataclasses.field(default_factory=list)  # a line, or none
+    is_by_label_check: Annotated[bool, Key(default=False)] = False  # auto has found no harm, at any owner
 
 
 def select_own_samples(
@@ -137,7 +138,10 @@ def select_own_samples(
     )
     table = select(request)
     notes += describe_own_choice(request, table, record, pruning.method, pool.team_format)
-    return Selection(list_removals(table), notes, has_picked_checks=has_picked_checks(run))
+    is_by_label_check = share == AUTO and (is_picked or not influence.has_found_harm)
+    return Selection(
+        list_removals(table), notes, has_picked_checks=has_picked_checks(run), is_by_label_check=is_by_label_check
+    )
 
 
 def describe_own_choice(

@@ -70,7 +70,7 @@ def plot_losses(folder: Path) -> Path:
 def tabulate_models(pruning: Pruning, verdict: Verdict) -> Table:
     """Return a row for each model, with the team's results and the owner's part."""
     rows = []
-    for model, name in enumerate(name_models(pruning, verdict.controls)[: len(verdict.team.losses)]):
+    for model, name in enumerate(name_models(pruning, verdict)[: len(verdict.team.losses)]):
         row: list[str | Cell] = [name]
         for results in verdict.team, verdict.own:
             row.append(number(results.training_samples[model], ",d"))

@@ -95,6 +95,7 @@ class Verdict:
     has_picked_checks: Annotated[bool, Key(default=False)] = False  # at any owner
     is_guessing: Annotated[bool, Key(default=False)] = False  # stage 1
     validation_losses: list[float] | None = None  # of both stages, if they make auto hand back stage 1
+    is_by_label_check: Annotated[bool, Key(default=False)] = False  # auto has found no harm
 
     @property
     def has_new_model(self) -> bool:
@@ -195,15 +196,20 @@ def is_team_guessing(job: TeamJob, model_1D: Tensor, pool: LinkedPool) -> bool:
     return is_guessing_classes(counts_C, accuracy, balanced_accuracy, auroc_sum / tested if tested else 0)
 
 
-def name_models(pruning: Pruning, controls: Sequence[str] = ("random",)) -> list[str]:
+def name_models(pruning: Pruning, verdict: Verdict) -> list[str]:
     """Return what tables and figures call the models."""
-    stage2 = CLEANED.get(pruning.method) or spell_method(pruning.method)
-    return ["all samples", stage2, *(EQUAL_STEPS if method == "noprune" else method for method in controls)]
+    controls = [EQUAL_STEPS if method == "noprune" else method for method in verdict.controls]
+    return ["all samples", CLEANED.get(pruning.method) or name_remover(pruning, verdict), *controls]
+
+
+def name_remover(pruning: Pruning, verdict: Verdict) -> str:
+    """Return what has removed the samples: the scores of a method, or the label check alone."""
+    return "label check" if verdict.is_by_label_check else spell_method(pruning.method)
 
 
 def describe_team_verdict(verdict: Verdict, pruning: Pruning) -> list[str]:
     """Return the notes, a table of the models, and what follows from it."""
-    table = tabulate_results(verdict, name_models(pruning, verdict.controls))
+    table = tabulate_results(verdict, name_models(pruning, verdict))
     return [*verdict.notes, *table, *conclude_verdict(verdict, pruning)]
 
 
@@ -216,7 +222,7 @@ def conclude_verdict(verdict: Verdict, pruning: Pruning) -> list[str]:
     if verdict.over_stage1 is None:
         lines = [f"no verdict: that needs {FEWEST_TO_COMPARE} test samples in the team"]
         return lines if verdict.has_new_model else [*lines, describe_fallback(losses=verdict.validation_losses)]
-    subject = SUBJECTS.get(pruning.method) or f"pruning by {spell_method(pruning.method)}"
+    subject = SUBJECTS.get(pruning.method) or f"pruning by {name_remover(pruning, verdict)}"
     text = str(describe_verdict(make_comparison(verdict, pruning), ACCURACY, subject, "over all owners' test samples"))
     if verdict.is_withheld:
         return [text]
@@ -234,6 +240,7 @@ def make_comparison(verdict: Verdict, pruning: Pruning) -> dict[str, Any]:
         "algorithm": pruning.method,
         "ratio": samples[PRUNED] / samples[ALL],
         "selection": None if pruning.is_cleaning else AUTO_SELECTION,
+        "is_by_label_check": verdict.is_by_label_check,
         "is_continued": pruning.is_continued,
         "epochs": verdict.epochs,
         "saved": {"samples": samples[: PRUNED + 1]},

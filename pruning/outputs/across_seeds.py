@@ -147,6 +147,8 @@ def merge_conditions(records: Sequence[dict[str, Any]]) -> dict[str, Any]:
     if epochs := [one["epochs"] for one in records if "epochs" in one]:  # early stopping makes them differ
         merged["epochs"] = [statistics.fmean(of_stage) for of_stage in zip(*epochs, strict=True)]
     merged |= {name: True for name in ("is_guessing", "has_picked_checks") if any(one.get(name) for one in records)}
+    if all(map(pruning_sentences.is_by_label_check, records)):
+        merged["is_by_label_check"] = True
     if unharmed := [one["no_harm"] for one in records if "no_harm" in one]:
         finding, *advice = unharmed[0]
         merged["no_harm"] = [f"in {len(unharmed)} of {len(records)} seeds, {finding}", *advice]

@@ -47,7 +47,8 @@ def test_auto_removes_confused_labels_and_marks_them(confused):
     assert "give stage 1 --worker_weights samples" in record["verdict"]
     assert UNUSED_SIGN not in record["verdict"] and "rules that ignore the scores" in record["verdict"]
     without_harm = record | {"no_harm": ["none was found"]}
-    assert "due to the label check alone" in describe_verdict(without_harm, Metric.of(record["stage1"]))
+    assert record["verdict"].startswith("pruning by IF (triage)")
+    assert describe_verdict(without_harm, Metric.of(record["stage1"])).startswith("pruning by label check")
     assert advise_score_control(record, confused.run_dir) and not advise_score_control(without_harm, confused.run_dir)
     table = pd.read_csv(confused.folder / "scores.csv")
     assert (table["kept_if_auto"] != (table["is_harmful_if"] | table["is_wrong_if"])).all()

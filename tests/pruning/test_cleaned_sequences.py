@@ -85,7 +85,7 @@ def test_a_correction_keeps_the_verdicts_of_the_pruning_before_it(tmp_path, caps
     verdicts = ["corrected_label", "corrected_probability", "is_called_wrong", "label_reason"]
     assert first.is_called_wrong[is_removed].eq("True").sum() > 10
     assert second.loc[is_removed, verdicts].equals(first.loc[is_removed, verdicts])
-    assert second.removed_by[is_removed].str.match(r"IF \(triage\), .* kept: (harmful|wrong label)").all()
+    assert second.removed_by[is_removed].str.match(r"label check, .* kept: wrong label").all()
 
 
 @pytest.mark.slow
