@@ -6,7 +6,7 @@ Legend: N workers.
 from __future__ import annotations
 
 import math
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Annotated, Any, TypedDict
 
@@ -130,6 +130,7 @@ class Result:
     owners: of the data, where they are the workers; by the run's model or, without a consensus, by their workers'
     compared_by: the metric of ``forecasts`` and ``leads``, where it is one of the ``others``
     left_out_models: the names of the simple models that were too costly to fit
+    interval: the ends of the value's 95 % interval over the test samples; an accuracy has none recorded
     own_value: the metric over the test samples of all owners that are workers, by the same models
     """
 
@@ -160,6 +161,7 @@ class Result:
     own_value: Annotated[Number | None, Key("own_test_{}")] = None
     compared_by: str | None = None
     left_out_models: list[str] = field(default_factory=list)
+    interval: Sequence[float] = ()
 
     @classmethod
     def of(cls, summary: Mapping[str, Any], path: PathLike = "the summary") -> Result:
@@ -174,6 +176,7 @@ class Result:
             forecasts=record.get(simple, dict[str, Number] | None) or {},
             leads={name: tuple(lead) for name, lead in (record.get("leads", dict[str, Estimate] | None) or {}).items()},
             left_out_models=record.get("simple_models_left_out", list[str] | None) or [],
+            interval=record.get(f"test_{metric.name}_interval", list[Number] | None) or (),
             owners=record.get("owners", list[OwnerResult] | None) or [],
             is_constant="constant_answer" in summary,
         )

@@ -35,10 +35,27 @@ class Results(TypedDict):
     losses: list[Number]
 
 
+class Change(TypedDict):
+    mean: Number
+    low: Number
+    high: Number
+
+
+class Lead(TypedDict):
+    accuracy: Change
+
+
 class StoredVerdict(TypedDict):
     team: Results
     own: Results
     controls: Annotated[list[str], Key(default=["random"])]
+    over_stage1: Lead | None
+    over_random: Lead | None
+    over_equal_steps: Lead | None
+    is_by_label_check: bool | None
+    is_guessing: bool | None
+    has_picked_checks: bool | None
+    validation_losses: list[Number] | None
 
 
 def read_results(stage: Path, verdict_path: Path) -> tuple[StoredVerdict, int]:
@@ -66,6 +83,7 @@ def read_pruning(stage: Path, verdict_path: Path, stage1_epochs: float) -> dict[
         verdict, model = read_results(stage, verdict_path)
         samples = verdict["team"]["training_samples"]
         pruning |= {"ratio": samples[model] / samples[0], "is_auto": flags["share"] == AUTO}
+        pruning["is_by_label_check"] = verdict["is_by_label_check"] and not control
     if not control and flags["share"]:
         pruning["selection"] = AUTO_SELECTION
     if not control and flags["judge"]:
@@ -73,6 +91,28 @@ def read_pruning(stage: Path, verdict_path: Path, stage1_epochs: float) -> dict[
     if flags["continued"]:
         pruning["first_epoch"] = stage1_epochs
     return pruning
+
+
+def read_comparison(stage: Path, verdict_path: Path) -> dict[str, Any]:
+    """Read the verdict on a stage 2 as the comparison of a simulation. Its results are those of the whole team."""
+    verdict, _ = read_results(stage, verdict_path)
+    runs = {"stage1": [stage.parents[1] / "stage1"], "stage2": [stage]}
+    for method in filter(CONTROL_FOLDERS.__contains__, verdict["controls"]):
+        runs["control" if method == "random" else "equal_steps"] = [stage.with_name(CONTROL_FOLDERS[method])]
+    figures = {role: [value] for role, value in zip(runs, verdict["team"]["accuracies"], strict=False)}
+    comparison = read_pruning(stage, verdict_path, stage1_epochs=0) | verdict
+    for name in "over_stage1", "over_random", "over_equal_steps":
+        if lead := comparison[name]:
+            comparison[name] = [lead["accuracy"][end] for end in ("mean", "low", "high")]
+    return comparison | {
+        "ratio": comparison.get("ratio", 1),
+        "metric": Metric(),
+        "runs": {role: runs[role] for role in figures},
+        "figures": figures,
+        "test_samples": verdict["team"]["test_samples"],
+        "scope": "over all owners' test samples",
+        "fallbacks": int(verdict["validation_losses"] is not None),
+    }
 
 
 def read_summary(stage: Path, verdict_path: Path, last_evaluation: Evaluation) -> dict[str, Any]:

@@ -6,8 +6,10 @@ Given the records of several experiments, a figure has the curves of all of them
 from __future__ import annotations
 
 from collections.abc import Sequence
+from dataclasses import replace
 from pathlib import Path
 
+import numpy as np
 from matplotlib.figure import Figure
 
 from decentralized.storage.folder_reader import RunFolder
@@ -19,10 +21,16 @@ from decentralized.visualization.drawing.method_looks import CONTROLS, Look, sty
 from decentralized.visualization.drawing.panel_grid import Names, choose_width, rename_curves
 from decentralized.visualization.drawing.paper_figure import ONE_COLUMN
 from decentralized.visualization.drawing.style import styled
-from decentralized.visualization.experiment_results import ALL, STAGE1, Entry, Setting
+from decentralized.visualization.experiment_results import ALL, STAGE1, Entry, Setting, read_settings
+from decentralized.visualization.experiment_table import (
+    describe_unequal_trainings,
+    is_label_check,
+    name_heading,
+    spell_marks,
+)
 from decentralized.visualization.experiment_variants import join_experiments
-from decentralized.visualization.plot_utils import LOSS_KINDS, Curve, Panel, choose_loss_kind, draw_setting_panels
-from decentralized.visualization.plots.several_runs import load_final
+from decentralized.visualization.plot_utils import Curve, Row, choose_loss_kind, draw_setting_panels
+from decentralized.visualization.plots.several_runs import Final, load_final
 from decentralized.visualization.plots.share_curves import Level, ShareCurve, SharePanel, draw_share_panels
 from decentralized.visualization.reading.run_names import name_data_and_network, phrase_flags
 from decentralized.visualization.reading.stage_groups import StageGroup
@@ -40,37 +48,52 @@ def draw_experiment(
     names: Names = None,
     has_both: bool = False,
 ) -> Figure:
-    """Draw a panel for each row of the table. ``kind``: of the loss; by default the test loss, if it was recorded.
-    ``width``: by default that of a paper. ``has_both``: with the training loss beside it, as in loss.png."""
+    """Draw the test loss and the final test results for each row of the table. ``kind``: draw only this kind of loss.
+    ``width``: by default that of a paper. ``has_both``: with the training loss too, as in loss.png."""
     settings = join_experiments(record_paths)
     looks = style_entries(settings)
     labels = rename_curves(list(looks), names)
-    rows = [(setting, selection) for setting in settings for selection in setting.list_selections()]
+    for name in [name for name in looks if labels[name] == name and is_label_check(settings, name)]:
+        labels[name] = name_heading(settings, name)
+    table_rows = [(setting, selection) for setting in settings for selection in setting.list_selections()]
     has_several_shares = len({setting.share for setting in settings}) > 1
-    panels = []
-    for setting, selection in rows[:MOST_PANELS]:
+    rows = []
+    for setting, selection in table_rows[:MOST_PANELS]:
         entries = setting.select_entries(selection)
-        groups = {name: StageGroup(entry.stages) for name, entry in entries.items()}
-        curves = [
-            Curve(labels[name], groups[name].read_curves(), looks[name], get_method(entry))
-            for name, entry in entries.items()
-        ]
-        loss = read_shown(next(iter(entries.values())).stages[0]).loss
-        best_kind = choose_loss_kind([lines for curve in curves for lines in curve.seeds])
-        test_losses = [load_final(group.stages, loss).mean for group in groups.values()] if best_kind != "test" else []
+        shown = read_shown(next(iter(entries.values())).stages[0])
+        curves = []
+        for name, entry in entries.items():
+            seeds = StageGroup(entry.stages).read_curves()
+            final = None if kind else read_final(entry, shown.metric)
+            curves.append(Curve(labels[name], seeds, looks[name], get_method(entry), labels[name], final))
         share = describe_kept(setting.share) if has_several_shares else ""
-        title = name_panel([phrase_flags(setting.flags), share], settings, selection) if len(rows) > 1 else ""
-        panels.append(Panel(title, curves, loss, kind or best_kind, test_losses if kind in (None, *LOSS_KINDS) else []))
-        if has_both:
-            panels.append(Panel(title, curves, loss, "training", []))
-    notes = list_notes(record_paths, settings, len(rows))
+        title = name_panel([phrase_flags(setting.flags), share], settings, selection) if len(table_rows) > 1 else ""
+        rows.append(Row(title, curves, shown))
+    kinds = [kind or choose_loss_kind([lines for row in rows for curve in row.curves for lines in curve.seeds])]
+    if has_both:
+        kinds.append("training")
+    notes = list_notes(record_paths, settings, len(table_rows))
     if not has_several_shares and settings[0].share != 1:
         notes.insert(0, describe_kept(settings[0].share))
-    if any(panel.kind in ("validation", "workers") for panel in panels):
+    if kinds[0] in ("validation", "workers"):
         notes.append("validation samples were used for pruning")
-    if any(panel.test_losses for panel in panels):
-        notes.append("crosses: the final test loss")
-    return draw_setting_panels(panels, width or choose_width(len(panels)), notes, together=2 if has_both else 1)
+    notes += describe_verdicts(record_paths, labels)
+    return draw_setting_panels(rows, kinds, width or choose_width(len(rows) * (1 if kind else 2)), notes)
+
+
+def read_final(entry: Entry, metric: Measure) -> Final:
+    """Return the results that the table has of a training; that of one seed with its interval."""
+    return replace(load_final(entry.stages, metric), values_S=np.array(entry.values_S))
+
+
+def describe_verdicts(record_paths: Sequence[Path], labels: dict[str, str]) -> list[str]:
+    """Return what the tests of each table have found. ``labels``: what the figure calls the trainings."""
+    notes = []
+    for path in record_paths:
+        where = f"in {path.stem}, " if len(record_paths) > 1 else ""
+        settings = read_settings(path.parent, RunFolder.read_experiment(path))
+        notes += [where + line for line in spell_marks(settings, labels)]
+    return notes
 
 
 def draw_accuracy(record_paths: Sequence[Path], width: float | None = None, names: Names = None) -> Figure:
@@ -150,6 +173,7 @@ def list_notes(record_paths: Sequence[Path], settings: Sequence[Setting], panels
     stages = [entry.stages[0] for setting in settings for entry in setting.entries.values()]
     if subject := name_data_and_network(stages):
         notes.insert(0, f"trained: {subject}")
+    notes += describe_unequal_trainings(settings)
     for path in record_paths:
         where = f"in {path.stem}, " if len(record_paths) > 1 else ""
         trainings = filter(None, (run["training"] for run in RunFolder.read_experiment(path)["runs"]))

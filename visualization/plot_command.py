@@ -1,4 +1,4 @@
-"""Draw runs again, from their records alone: ``python -m visualization.plot_utils RUN [RUN ...]``.
+"""Draw runs again, from their records alone: ``python -m visualization.plot_utils [RUN ...]``.
 
 ``figures.py`` lists the figures of a run.
 """
@@ -15,9 +15,11 @@ from matplotlib.figure import Figure
 from decentralized.storage.folder_reader import RunFolder
 from decentralized.storage.run_files import PathLike
 from decentralized.storage.stage_folders import first_stage, is_stage, no_run, seeds_of, stages_of, stages_of_seeds
+from decentralized.utils.args import Config
 from decentralized.utils.config.parser import Parser
 from decentralized.utils.errors import UsageError, unknown_name
 from decentralized.utils.process.command import command
+from decentralized.utils.process.progress import say
 from decentralized.visualization.drawing.paper_figure import COLUMN, ONE_COLUMN, fit_figure
 from decentralized.visualization.drawing.redrawing import is_up_to_date
 from decentralized.visualization.drawing.style import FORMATS, save
@@ -74,10 +76,11 @@ def main(argv: Sequence[str] | None = None) -> None:
     )
     parser.add_argument(
         "runs",
-        nargs="+",
+        nargs="*",
         metavar="RUN",
         help="folder of a run (results/NAME) or of one of its stages. The folder of several experiments draws the "
-        "curves of all, and a record such as FOLDER/experiment-2.json draws only its own",
+        "curves of all, and a record such as FOLDER/experiment-2.json draws only its own (default: the "
+        "latest run in results)",
     )
     parser.add_argument(
         "--seeds",
@@ -94,14 +97,14 @@ def main(argv: Sequence[str] | None = None) -> None:
     parser.add_argument(
         "--loss",
         action="store_true",
-        help="for one run, draw only the loss of both stages: loss.png in the run's folder, or one panel for --out. "
-        "For several runs, draw the loss instead of the metric",
+        help="for one run, draw only the loss of both stages and their final results: loss.png in the run's folder, "
+        "or without the training loss for --out. For several runs, draw the loss instead of the metric",
     )
     parser.add_argument(
         "--curves",
         nargs="+",
         metavar="KIND",
-        help="like --loss, with one panel for each kind of loss that you name: test or validation (of the "
+        help="draw only curves, with one panel for each kind of loss that you name: test or validation (of the "
         "averaged model), workers (mean validation loss of the workers' own models), or training. Any "
         "other name draws that number of metrics.jsonl, such as one that an Observer has added",
     )
@@ -149,6 +152,9 @@ def main(argv: Sequence[str] | None = None) -> None:
     given = [f"--{name}" for name, value in paper_words.items() if value is not None]
     if args.curves and (args.seeds or args.plot):
         raise UsageError("--curves is for the loss of both stages or of several runs, without --seeds and --plot")
+    if not args.runs:
+        args.runs = [str(find_latest_run(Path(Config.results_dir)))]
+        say(f"drawing the latest run, {args.runs[0]}")
     experiments = RunFolder(args.runs[0]).list_experiments_by_turn()
     if not experiments and args.plot == ["accuracy"]:
         experiments = RunFolder(Path(args.runs[0], "experiment")).list_experiments_by_turn()
@@ -191,6 +197,19 @@ def main(argv: Sequence[str] | None = None) -> None:
         paths = draw(args.runs, args.seeds, args.out, args.loss, args.names, write)
     for path in paths:
         print(str(path).encode(errors="backslashreplace").decode(), flush=True)  # a path need not be UTF-8
+
+
+def find_latest_run(results: Path) -> Path:
+    """Return the run or the experiment in a folder that has trained last. Raise UsageError where there is none."""
+    times = {}
+    for folder in sorted(results.glob("*/")):
+        stages = [stage for run in (folder, *seeds_of(folder)) for stage in stages_of(run)]
+        records = [RunFolder(stage).metrics_path for stage in stages] + RunFolder(folder).list_experiments()
+        if records:
+            times[folder] = max(record.stat().st_mtime for record in records)
+    if not times:
+        raise UsageError(f"there is no run in {results}: train one with python main.py, or name the folder of a run")
+    return max(times, key=times.__getitem__)
 
 
 def has_only_losses(folder: Path) -> bool:

@@ -1,7 +1,8 @@
 """Draw the losses of stage 1, of stage 2 and of the random control. Read next: docs/development/design.md.
 
 A figure is drawn from the metrics.jsonl of each training, so it needs no model. A curve is a mean over seeds. It shows
-the test loss of the averaged model, because the validation samples have chosen the kept samples.
+the test loss of the averaged model, because the validation samples have chosen the kept samples. All curves are whole.
+Small differences are read beside them, from the final test results and their intervals.
 
 ``python -m visualization.plot_utils RUN`` draws a run again. That command is in plot_command.py.
 """
@@ -16,7 +17,7 @@ if __name__ == "__main__" and not __package__:  # as a script, Python looks for 
 
 import textwrap
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -32,14 +33,14 @@ from decentralized.utils.errors import UsageError, unknown_name
 from decentralized.visualization.drawing import style
 from decentralized.visualization.drawing.bands import choose_bands, describe_bands
 from decentralized.visualization.drawing.captions import add_caption
-from decentralized.visualization.drawing.late_epochs import fit_to_late_losses, fit_to_short_stage
-from decentralized.visualization.drawing.measures import Measure
+from decentralized.visualization.drawing.measures import Measure, Shown
 from decentralized.visualization.drawing.method_looks import CONTROLS, Look, space_marks, style_methods
 from decentralized.visualization.drawing.panel_grid import add_panels, finish_panels, share_scales
 from decentralized.visualization.drawing.stage_axis import explain_stage2
 from decentralized.visualization.drawing.style import Lines, styled
-from decentralized.visualization.plots import several_runs
-from decentralized.visualization.reading import compared_stages
+from decentralized.visualization.plots import final_results, several_runs
+from decentralized.visualization.plots.several_runs import Final
+from decentralized.visualization.reading import compared_stages, stage_verdicts
 from decentralized.visualization.reading.run_names import name_data_and_network
 from decentralized.visualization.reading.stage_groups import StageGroup, add_progress, group_stages
 
@@ -50,8 +51,10 @@ LOSS_KINDS = ("test", "validation", "workers", "training")  # --curves also take
 HELD_OUT = ("test", "validation", "workers")  # these losses share a scale
 SIZE = (4.25, 3.0)  # inches of a panel with its legend, on a screen
 ROW = 2.0  # inches of each further row
+RESULTS_WIDTH, BARE_RESULTS_WIDTH = 0.75, 0.55  # of a panel of losses, with and without names
 LONGEST_LINE = 24  # letters along the height of the panel
-LETTERS_A_PANEL = 68  # of a legend along its width
+LETTERS_A_PANEL = 58  # of a legend along its width
+NAMES_A_PANEL = 7  # that fit beside the final results of an experiment
 CONTROL_WIDTH = 0.55  # of the lines of the methods
 CLEAR_RISE = 1.3  # of the last training loss over the lowest one
 TEST_LOSS = "consensus_test_loss"
@@ -70,15 +73,15 @@ def draw_run_losses(run: Records) -> Figure | None:
 
 
 def draw_both_losses(groups: dict[str, StageGroup], notes: Sequence[str] = ()) -> Figure:
-    """Draw loss.png: the test loss of the stages of one run, and their training loss beside it."""
+    """Draw loss.png: the test loss of the stages of one run, their training loss, and their final test results."""
     held_out = choose_loss_kind([lines for group in groups.values() for lines in group.read_curves()])
-    figure = draw_losses(groups, [held_out, "training"], is_one_run=True, notes=notes)
+    figure = draw_losses(groups, [held_out, "training"], is_one_run=True, has_results=True, notes=notes)
     change = name_change([compared_stages.read_pruning(group).get("algorithm") for group in groups.values()])
     title = f"Loss before and after {change}" if len(groups) > 1 else "Loss over the epochs"
     subject = name_data_and_network([group.stages[0] for group in groups.values()])
     add_caption(figure, [f"{title}: {subject}" if subject else title], is_first=True)
-    rows = len(figure.axes) // 2
-    figure.set_size_inches(10, 0.9 + 2.8 * rows + 0.07 * len(groups) / rows)
+    rows = len(figure.axes) // 3
+    figure.set_size_inches(11, 0.7 + 2.8 * rows + 0.07 * len(groups) / rows)
     return figure
 
 
@@ -86,73 +89,129 @@ def draw_losses(
     groups: dict[str, StageGroup],
     kinds: Sequence[str] = (),
     is_one_run: bool = False,
+    has_results: bool = False,
     notes: Sequence[str] = (),
 ) -> Figure:
     """Draw these kinds of loss of stages, which are given by name; by default the test loss, where it was recorded.
-    Raises UsageError where their losses differ."""
+    ``has_results``: with the final test results beside them. Raises UsageError where their losses differ."""
     stages = [stage for group in groups.values() for stage in group.stages]
-    loss = several_runs.common_measures(stages).loss
-    evaluations = {name: group.read_curves() for name, group in groups.items()}
-    best_kind = choose_loss_kind([lines for seeds in evaluations.values() for lines in seeds])
-    kinds = kinds or [best_kind]
+    shown = several_runs.common_measures(stages)
     shares = compared_stages.name_shares(list(groups.values())) if is_one_run else [""] * len(groups)
-    labels = []
-    for (name, group), share in zip(groups.items(), shares, strict=True):
-        remarks = [group.describe_progress()]
-        if _has_other_ends(evaluations[name]):
-            remarks.append("until the first seed ends")
-        name = name.replace(f", {share}", "") if share else name  # which the title of its panel says
-        if best_kind != "test" and np.isfinite(final := several_runs.load_final(group.averaged, loss).mean):
-            name += f", final test loss {final:.3g}"
-        labels.append(add_progress(style.wrap_name(name, several_runs.LONGEST_ENTRY), "; ".join(filter(None, remarks))))
-    entries = dict(zip(labels, groups.values(), strict=True))  # of the legend
+    names = [name.replace(f", {share}", "") if share else name for name, share in zip(groups, shares, strict=True)]
+    entries = dict(zip(names, groups.values(), strict=True))  # of the legend; the title of a row says its share
     if is_one_run:
         styles = style_methods([compared_stages.read_pruning(group).get("algorithm") for group in entries.values()])
     else:
         styles = several_runs.style_groups(list(entries.values()))
     looks = dict(zip(entries, styles, strict=True))
-    curves = [
-        Curve(label, evaluations[name], looks[label], compared_stages.read_pruning(group).get("algorithm"), share)
-        for (name, group), label, share in zip(groups.items(), labels, shares, strict=True)
-    ]
+    curves = [_read_curve(name, group, looks[name]) for name, group in zip(names, groups.values(), strict=True)]
+    kinds = kinds or [choose_loss_kind([lines for curve in curves for lines in curve.seeds])]
+
+    comparisons = list(filter(None, map(stage_verdicts.find_comparison, groups.values()))) if is_one_run else []
+    rows = []
+    for title in list(dict.fromkeys(filter(None, shares))) or [""]:
+        row_curves = [curve for curve, share in zip(curves, shares, strict=True) if share in ("", title)]
+        row_groups = [group for group, share in zip(groups.values(), shares, strict=True) if share in ("", title)]
+        if has_results:
+            finals = final_results.read_finals(row_groups, comparisons, shown.metric)
+            row_curves = [replace(curve, final=final) for curve, final in zip(row_curves, finals, strict=True)]
+        rows.append(Row(title, row_curves, shown))
+
     if set(kinds) & {"validation", "workers"} and any(map(several_runs.was_pruned, stages)):
         notes = ["validation samples were used for pruning", *notes]
-    if all(RunFolder(stage).parent.agreed_path.is_file() for stage in stages):
-        notes = ["final test loss: of the team's model on the owner's test samples; shares: of the team", *notes]
-        return draw_loss_curves(curves, loss, kinds, notes, whose="the owner's own model")
-    return draw_loss_curves(curves, loss, kinds, notes)
+    is_of_team = all(RunFolder(stage).parent.agreed_path.is_file() for stage in stages)
+    if is_of_team and has_results and comparisons:
+        notes = ["the final results are those of the team's models on all owners' test samples", *notes]
+    notes = [*notes, *stage_verdicts.describe_verdicts(comparisons)]
+    return draw_loss_curves(rows, kinds, notes, whose="the owner's own model" if is_of_team else "")
+
+
+def _read_curve(name: str, group: StageGroup, look: Look) -> Curve:
+    """Read the evaluations of a stage. Its entry in the legend says which of its seeds are unfinished."""
+    seeds = group.read_curves()
+    remarks = [group.describe_progress()]
+    if _has_other_ends(seeds):
+        remarks.append("until the first seed ends")
+    label = add_progress(style.wrap_name(name, several_runs.LONGEST_ENTRY), "; ".join(filter(None, remarks)))
+    algorithm = compared_stages.read_pruning(group).get("algorithm")
+    method = compared_stages.name_method(group)
+    return Curve(label, seeds, look, algorithm, short_name=method if method in name else name)
 
 
 @styled
-def draw_loss_curves(
-    curves: Sequence[Curve], loss: Measure, kinds: Sequence[str], notes: Sequence[str] = (), whose: str = ""
-) -> Figure:
-    """Draw a column for each of these kinds, and a row for each share. ``notes`` go into the caption.
-    ``whose`` names the model, if it is not that of a simulation."""
-    shares = list(dict.fromkeys(curve.share for curve in curves if curve.share)) or [""]
-    figure = Figure(figsize=(SIZE[0] * len(kinds), SIZE[1] + ROW * (len(shares) - 1)))
-    models = {}
-    panel_curves = [[curve for curve in curves if curve.share in ("", share)] for share in shares]
-    rows = figure.subplots(len(shares), len(kinds), squeeze=False)
-    for share, shown, row in zip(shares, panel_curves, rows, strict=True):
-        for axes, kind in zip(row, kinds, strict=True):
-            simulated_model = _draw_panel(axes, shown, loss, kind)
-            models[kind] = simulated_model and (whose or simulated_model)
-            axes.set_title(": ".join(filter(None, [share, models[kind] if len(kinds) > 1 else ""])).capitalize())
-    panel_kinds = list(kinds) * len(shares)
-    share_scales(figure.axes, ["held out" if kind in HELD_OUT else kind for kind in panel_kinds])
-    cuts = _scale_panels(figure.axes, panel_kinds)
-    rise = _explain_rise(curves) if "training" in kinds else []
-    add_caption(figure, [*_describe_curves(models, panel_curves), *notes, *cuts, *explain_stage2(figure.axes), *rise])
+def draw_loss_curves(rows: Sequence[Row], kinds: Sequence[str], notes: Sequence[str] = (), whose: str = "") -> Figure:
+    """Draw a column for each of these kinds, and one for the final results if the curves have them. ``notes`` go into
+    the caption. ``whose`` names the model, if it is not that of a simulation."""
+    widths = _list_widths(rows, kinds)
+    height = SIZE[1] + ROW * (len(rows) - 1)
+    if len(widths) > len(kinds):  # a column of a paper shrinks such a wide figure much
+        height *= 1.25
+    figure = Figure(figsize=(SIZE[0] * sum(widths), height))
+    figure.subplots(len(rows), len(widths), width_ratios=widths)
+    models = _draw_rows(figure, rows, kinds, linewidth=1.8, mark_size=9, most_ticks=6)
+    models = {kind: model and (whose or model) for kind, model in models.items()}
+    headings = [*models.values(), "final result"] if len(kinds) > 1 else [""] * len(widths)
+    for place, axes in enumerate(figure.axes):
+        row, column = divmod(place, len(widths))
+        share = rows[row].title if len(kinds) > 1 or column == 0 else ""
+        axes.set_title(": ".join(filter(None, [share, headings[column]])).capitalize())
+    add_caption(figure, [*_describe_figure(figure, rows, models), *notes])
     lines = {line.get_label(): line for axes in figure.axes for line in axes.get_legend_handles_labels()[0]}
     handles, labels = list(lines.values()), list(map(str, lines))
     longest = max((len(line) for label in labels for line in label.splitlines()), default=0)
-    columns = max(1, LETTERS_A_PANEL * len(kinds) // (longest + 8))
+    columns = max(1, int(LETTERS_A_PANEL * sum(widths)) // (longest + 8))
     figure.legend(handles, labels, loc="outside lower center", ncols=columns)
     return figure
 
 
-def _draw_panel(axes: Axes, curves: Sequence[Curve], loss: Measure, kind: str, linewidth: float = 1.8) -> str:
+@styled
+def draw_setting_panels(rows: Sequence[Row], kinds: Sequence[str], width: float, notes: Sequence[str]) -> Figure:
+    """Draw the panels of each setting of an experiment, with one legend, in a figure of this ``width`` in inches."""
+    figure = add_panels([row.title for row in rows], width, _list_widths(rows, kinds))
+    if rows[0].curves[0].final and len(kinds) > 1:  # the names of many trainings need height
+        figure.set_figheight(figure.get_figheight() * max(1, *(len(row.curves) / NAMES_A_PANEL for row in rows)))
+    models = _draw_rows(figure, rows, kinds, linewidth=1.3, mark_size=4.5, most_ticks=4)
+    return add_caption(finish_panels(figure), [*_describe_figure(figure, rows, models), *notes])
+
+
+def _list_widths(rows: Sequence[Row], kinds: Sequence[str]) -> list[float]:
+    """Return the relative width of each panel of a row."""
+    widths = [1.0] * len(kinds)
+    if rows[0].curves[0].final:
+        widths.append(RESULTS_WIDTH if len(kinds) > 1 else BARE_RESULTS_WIDTH)
+    return widths
+
+
+def _draw_rows(
+    figure: Figure, rows: Sequence[Row], kinds: Sequence[str], linewidth: float, mark_size: float, most_ticks: int
+) -> dict[str, str]:
+    """Fill the empty panels of a figure. Those of one measure share their scale. Return whose each kind of loss is."""
+    empty_panels = iter(figure.axes)
+    models = {}
+    quantities = {}
+    results = []
+    for row in rows:
+        panels = [next(empty_panels) for _ in kinds]
+        for axes, kind in zip(panels, kinds, strict=True):
+            if axes is not panels[0]:
+                axes.sharex(panels[0])
+            models[kind] = _draw_panel(axes, row.curves, row.shown.loss, kind, linewidth)
+            quantities[axes] = ("held out" if kind in HELD_OUT else kind, row.shown.loss)
+        if finals := [curve.final for curve in row.curves if curve.final]:
+            names = [curve.short_name for curve in row.curves]
+            if len(set(names)) < len(names):
+                names = [curve.label for curve in row.curves]
+            looks = [curve.look for curve in row.curves]
+            results.append(final_results.Panel(next(empty_panels), finals, names, looks, row.shown.metric))
+    for axes in quantities:
+        style.round_ticks(axes, most_ticks)
+    for axes in share_scales(list(quantities), list(quantities.values())).values():
+        style.loss_scale(axes)
+    final_results.draw_panels(results, is_labelled=len(kinds) > 1, mark_size=mark_size)
+    return models
+
+
+def _draw_panel(axes: Axes, curves: Sequence[Curve], loss: Measure, kind: str, linewidth: float) -> str:
     """Draw one kind of loss, and return whose loss it is. For another number of the logs, return nothing."""
     runs = [lines for curve in curves for lines in curve.seeds]
     if kind == "test":
@@ -173,7 +232,6 @@ def _draw_panel(axes: Axes, curves: Sequence[Curve], loss: Measure, kind: str, l
         _draw_curve(axes, curve, key, linewidth, has_band, space_marks(place, len(curves)))
     style.mark_pruning(axes, runs, name_change([curve.algorithm for curve in curves]))
     axes.set(xlabel="epoch", ylabel=textwrap.fill(style.plain(_name_kind(kind, loss.units), 80), LONGEST_LINE))
-    style.round_ticks(axes)
     style.note_if_empty(axes)
     return model
 
@@ -197,21 +255,6 @@ def _choose_bands(curves: Sequence[Curve]) -> list[bool]:
     return choose_bands([curve.algorithm in (None, *CONTROLS) for curve in curves])
 
 
-def _scale_panels(panels: Sequence[Axes], kinds: Sequence[str]) -> list[str]:
-    """Fit the axes to the curves, and those of test losses to their ends. Return a note if this cuts curves off."""
-    notes = []
-    for axes, kind in zip(panels, kinds, strict=True):
-        sharing = axes.get_shared_y_axes().get_siblings(axes)
-        has_test_loss = any(kinds[panels.index(other)] == "test" for other in sharing)
-        if has_test_loss and fit_to_late_losses(axes):
-            notes = ["the test loss is shown without its high values of the first epochs"]
-        else:
-            style.loss_scale(axes)
-        if kind == "test":
-            fit_to_short_stage(axes)
-    return notes
-
-
 def _draw_curve(axes: Axes, curve: Curve, key: str, linewidth: float, has_band: bool, marks: Look) -> None:
     """Draw the mean over the seeds as far as all of them have come, and perhaps their standard deviation."""
     import seaborn  # takes a second, which other figures need not wait for
@@ -231,25 +274,6 @@ def _draw_curve(axes: Axes, curve: Curve, key: str, linewidth: float, has_band: 
     )  # fmt: skip
 
 
-@styled
-def draw_setting_panels(panels: Sequence[Panel], width: float, notes: Sequence[str], together: int = 1) -> Figure:
-    """Draw a panel for each setting, with one legend, in a figure of this ``width`` in inches.
-    ``together``: so many panels belong to one setting. Each has its own scale, since settings differ more than
-    methods do."""
-    figure = add_panels([panel.title for panel in panels], width, together)
-    models = {}
-    for axes, panel in zip(figure.axes, panels, strict=True):
-        for curve, test_loss in zip(panel.curves, panel.test_losses, strict=False):
-            axes.scatter(curve.seeds[0][-1]["epoch"], test_loss, marker="x", s=16, color=curve.look["color"], zorder=4)
-        models[panel.kind] = _draw_panel(axes, panel.curves, panel.loss, panel.kind, linewidth=1.3)
-        style.round_ticks(axes, most=4)
-    cuts = _scale_panels(figure.axes, [panel.kind for panel in panels])
-    if len(panels) > together:
-        cuts.append("each panel has its own scale")
-    heading = _describe_curves(models, [panel.curves for panel in panels])
-    return add_caption(finish_panels(figure), [*heading, *notes, *cuts, *explain_stage2(figure.axes)])
-
-
 def draw_stage_losses(
     folder: Path, names: Sequence[str] | None = None, kinds: Sequence[str] = (), has_both: bool = False
 ) -> Figure:
@@ -263,7 +287,7 @@ def draw_stage_losses(
     if len(names) != len(groups) or len(set(names)) < len(names):
         raise UsageError(f"--names takes a different name for each of the {len(groups)} curves: {'; '.join(own_names)}")
     named = dict(zip(names, groups, strict=True))
-    return draw_both_losses(named) if has_both else draw_losses(named, kinds, is_one_run=True)
+    return draw_both_losses(named) if has_both else draw_losses(named, kinds, is_one_run=True, has_results=not kinds)
 
 
 @dataclass(frozen=True)
@@ -274,18 +298,17 @@ class Curve:
     seeds: Sequence[Lines]
     look: Look
     algorithm: str | None = None  # of a stage 2
-    share: str = ""  # the title of its row; without one, it is in all rows
+    short_name: str = ""  # beside its final result
+    final: Final | None = None
 
 
 @dataclass(frozen=True)
-class Panel:
-    """Hold the trainings of one setting, and which of LOSS_KINDS is drawn. ``test_losses``: of each curve, or none."""
+class Row:
+    """Hold the trainings of one share or one setting, and what they are measured by."""
 
     title: str
     curves: Sequence[Curve]
-    loss: Measure
-    kind: str
-    test_losses: Sequence[float]
+    shown: Shown
 
 
 def choose_loss_kind(runs: Sequence[Lines]) -> str:
@@ -304,13 +327,18 @@ def _explain_rise(curves: Sequence[Curve]) -> list[str]:
     return []
 
 
-def _describe_curves(models: dict[str, str], panels: Sequence[Sequence[Curve]]) -> list[str]:
-    """Return what the curves of these panels show. ``models``: whose each kind of loss is."""
+def _describe_figure(figure: Figure, rows: Sequence[Row], models: dict[str, str]) -> list[str]:
+    """Return what the curves and the final results show. ``models``: whose each kind of loss is."""
+    curves = [curve for row in rows for curve in row.curves]
     kinds = [f"{_name_kind(kind)} of the {model.removeprefix('the ')}" for kind, model in models.items() if model]
-    most_seeds = max(len(curve.seeds) for curves in panels for curve in curves)
-    has_band = [is_banded for curves in panels for is_banded in _choose_bands(curves)]
-    subset = [f"the test curves use at most {MOST_IN_CURVE:,} test samples"] if "test" in models else []
-    return [", and ".join(kinds), *describe_bands(most_seeds, has_band), *subset]
+    has_band = [is_banded for row in rows for is_banded in _choose_bands(row.curves)]
+    notes = [", and ".join(kinds), *describe_bands(max(len(curve.seeds) for curve in curves), has_band)]
+    if "test" in models:
+        notes.append(f"the test curves use at most {MOST_IN_CURVE:,} test samples")
+    notes += explain_stage2(figure.axes)
+    if "training" in models:
+        notes += _explain_rise(curves)
+    return [*notes, *final_results.describe_panels([curve.final for curve in curves if curve.final])]
 
 
 def _find_both_stages(run: Records) -> tuple[StageGroup, list[StageGroup]]:

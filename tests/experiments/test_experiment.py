@@ -66,7 +66,7 @@ def test_an_interrupted_experiment_does_everything_once_and_ends_with_table_and_
     assert page.index(cell) < page.index("<img") and r"\mathbf" in (folder / "table.tex").read_text(encoding="utf-8")
 
     figure = draw_experiment([folder / "experiment.json"])
-    assert [(axes.get_title("left"), len(axes.lines)) for axes in figure.axes] == [("ring", 4), ("all-to-all", 4)]
+    assert [(axes.get_title("left"), len(axes.lines)) for axes in figure.axes[::2]] == [("ring", 4), ("all-to-all", 4)]
     assert len(figure.legends) == 1 and figure.axes[0].get_ylabel().startswith("test loss")
     assert figure.axes[0].get_ylim()[1] > max(line.get_ydata()[-1] for line in figure.axes[0].lines)
     assert pd.read_csv(folder / "scores.csv").groupby(["mode", "seed"]).size().tolist() == [300] * 6

@@ -6,14 +6,17 @@ import subprocess
 
 import pytest
 
+import decentralized as dl
 from decentralized.storage.folder_reader import RunFolder
-from decentralized.storage.run_files import write_json
+from decentralized.storage.run_files import read_json, write_json
 from decentralized.storage.run_result import Metric
 from decentralized.visualization import plot_command
 from decentralized.visualization.drawing.picture import Picture
+from decentralized.visualization.experiment_figures import describe_verdicts, draw_experiment, list_notes
 from decentralized.visualization.experiment_latex import write_latex
 from decentralized.visualization.experiment_page import make_report
 from decentralized.visualization.experiment_results import ALL, read_settings
+from decentralized.visualization.experiment_table import format_table, write_csv
 from decentralized.visualization.report import write_report
 from tests.visualization.test_stage_losses import draw, make_stage, read_legend  # noqa: F401
 
@@ -94,4 +97,38 @@ def test_a_folder_draws_the_curves_of_all_its_experiments_and_a_record_its_own(t
     assert [len(line.get_xdata()) for line in figure.axes[0].lines[1:]] == [3, 3, 2, 2]
     assert read_legend(draw(first, "--plot", "accuracy")) == [ALL, "random", "IF"]
     shutil.rmtree(tmp_path / "run0/stage2_dice_0.9")
-    assert [len(axes.lines) for axes in draw(tmp_path, "--width", 5).axes] == [4, 5]
+    assert [len(axes.lines) for axes in draw(tmp_path, "--width", 5).axes[::2]] == [4, 5]
+
+
+def test_the_settings_share_their_scales_and_show_the_results_of_the_table(tmp_path):
+    path = make_record(tmp_path, "experiment.json", {"mode": ["ring", "all"]}, ["random", "if"], [0.3], has_curves=True)
+    figure = draw_experiment([path], names={"IF": "Ours"}, has_both=True)
+    test, _, results, other_test, _, other_results = figure.axes
+    assert test.get_ylim() == other_test.get_ylim() and results.get_xlim() == other_results.get_xlim()
+    assert [label.get_text() for label in results.get_yticklabels()] == [ALL, "random", "Ours"]
+    assert [text.get_text() for text in results.texts] == ["90.5 %", "90.6 %", "90.7 %"]
+    assert "Two seeds are too few to tell" in figure.get_label()
+
+
+def test_the_caption_names_the_methods_that_the_table_marks(tmp_path):
+    path = make_record(tmp_path, "experiment.json", {"mode": ["ring", "all"]}, ["random", "if"], [0.3])
+    record = read_json(path)
+    record["runs"] = record["runs"][::2]  # one seed
+    for run, low in zip(record["runs"], (0.0009, -0.1), strict=True):
+        run["stages"][-1]["over_random"] = [0.001, low, 0.002 - low]
+    write_json(path, record)
+    meaning, marked, *_ = describe_verdicts([path], {"IF": "Ours"})
+    assert "(+) measurably better than random" in meaning and marked == "ring: Ours (+)"
+
+
+@pytest.mark.parametrize("other", [0, 1])
+def test_a_setting_that_differs_without_being_varied_is_shown(tmp_path, other):
+    path = make_record(tmp_path, "experiment.json", {"mode": ["ring", "all"]}, methods=[])
+    for number, (mode, lr) in enumerate(2 * [("ring", 0.1)] + 2 * [("all", 0.1 + other)]):
+        make_stage(tmp_path / f"run{number}", "stage1", 3, mode=mode, lr=lr, threads=number)
+    experiment = RunFolder.read_experiment(path)
+    settings = read_settings(tmp_path, experiment)
+    write_csv(tmp_path / "table.csv", settings)
+    texts = [format_table(settings, experiment), write_table(path), str(dl.open(tmp_path).table)]
+    texts += [(tmp_path / "table.csv").read_text(), "".join(list_notes([path], settings, 2))]
+    assert all(("1.1" in text) == other and "threads" not in text for text in texts)

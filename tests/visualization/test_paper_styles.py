@@ -3,13 +3,11 @@
 import os
 import shutil
 
-import pytest
-
 from decentralized.storage.run_files import read_json, write_json
 from decentralized.visualization import plot_command
 from decentralized.visualization.drawing.measures import Shown
 from decentralized.visualization.drawing.method_looks import style_curve, style_methods, style_stages
-from decentralized.visualization.plot_utils import TEST_LOSS, Curve, draw_loss_curves
+from decentralized.visualization.plot_utils import TEST_LOSS, Curve, Row, draw_loss_curves
 from decentralized.visualization.reading.compared_stages import choose_stages
 from decentralized.visualization.reading.run_rows import find_runs
 
@@ -31,17 +29,22 @@ def test_a_method_and_a_share_look_the_same_whatever_else_a_figure_has():
     assert [look["linestyle"] for look in style_methods(["random", "if"])] == [look["linestyle"] for look in alone[1:]]
 
 
-@pytest.mark.parametrize("fall, is_cut", [([2, 1, 0.5, 0.3, 0.2, 0.2], True), ([2, 1.7, 1.4, 1.1, 0.8, 0.5], False)])
-def test_the_test_loss_is_fitted_to_curves_that_have_levelled_off(fall, is_cut):
+def test_curves_that_have_levelled_off_stay_whole():
     curves = []
     for method, gap in ("if", 0), ("dice", 0.02):
+        fall = [2, 1, 0.5, 0.3, 0.25, 0.25]
         lines = [{"epoch": k, TEST_LOSS: loss + gap, "train_loss": 2 / 10**k} for k, loss in enumerate(fall)]
         curves.append(Curve(method, [lines], style_curve(method)))
-    figure = draw_loss_curves(curves, Shown().loss, ["test", "training"])
+    figure = draw_loss_curves([Row("", curves, Shown())], ["test", "training"])
     test, training = figure.axes
-    assert (test.get_ylim()[1] < 0.4) == ("first epochs" in figure.get_label()) == is_cut
-    assert "at most 1,000 test samples" in figure.get_label()
-    assert test.get_ylim()[0] < fall[-1] and training.get_ylabel().endswith("log scale")
+    assert test.get_ylim()[0] < 0.25 and test.get_ylim()[1] > 2.02 and test.get_xlim()[0] <= 0
+    assert "at most 1,000 test samples" in figure.get_label() and training.get_ylabel().endswith("log scale")
+
+
+def test_a_training_loss_of_one_point_does_not_cut_the_test_loss():
+    lines = [{"epoch": 0, TEST_LOSS: 2.0}, {"epoch": 5, TEST_LOSS: 1.0, "train_loss": 1.0}]
+    figure = draw_loss_curves([Row("", [Curve("if", [lines], style_curve("if"))], Shown())], ["test", "training"])
+    assert figure.axes[0].get_xlim()[0] <= 0
 
 
 def test_the_loss_comes_first_and_only_figures_that_are_out_of_date_are_drawn_again(pruned_run, copy_run, capsys):
@@ -61,7 +64,7 @@ def test_loss_draws_the_one_figure_that_the_report_has(pruned_run, copy_run, mon
     run, figures = copy_run(pruned_run), []
     monkeypatch.setattr(plot_command, "save", lambda figure, path: figures.append(figure) or path)
     assert plot_command.main([run, "--loss"]) == 0
-    assert [(len(figure.axes), figure.get_figwidth()) for figure in figures] == [(2, 10)]
+    assert [(len(figure.axes), figure.get_figwidth()) for figure in figures] == [(3, 11)]
 
 
 def test_a_seed_in_which_auto_has_removed_nothing_counts_with_its_stage_1(pruned_run, tmp_path):

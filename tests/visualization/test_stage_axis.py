@@ -14,7 +14,7 @@ from decentralized.storage.pruning_sentences import EQUAL_STEPS
 from decentralized.visualization.drawing.measures import Shown
 from decentralized.visualization.drawing.style import draw_mean_curve
 from decentralized.visualization.experiment_figures import draw_experiment
-from decentralized.visualization.plot_utils import TEST_LOSS, Curve, draw_loss_curves, draw_stage_losses
+from decentralized.visualization.plot_utils import TEST_LOSS, Curve, Row, draw_loss_curves, draw_stage_losses
 from decentralized.visualization.plots.pruning_plots import draw_run_comparison, prunings
 from decentralized.visualization.reading.run_names import name_rows, read_seeds_row
 from decentralized.visualization.reading.run_records import Records
@@ -35,11 +35,12 @@ def make_curve(first, last):
     return Curve("a stage", [lines], {"color": "black"})
 
 
-@pytest.mark.parametrize("first, last, left", [(8, 10, 0), (8, 8.25, 7.5), (0, 2, 0), (8, 24, 0)])
-def test_the_epochs_are_linear_and_begin_shortly_before_a_very_short_stage_2(first, last, left):
-    figure = draw_loss_curves([make_curve(0, 8), make_curve(first, last)], Shown().loss, ["test"])
+@pytest.mark.parametrize("first, last, side", [(8, 8.25, "right"), (0, 2, None), (8, 24, "left")])
+def test_the_epochs_are_whole_and_the_word_pruning_stands_where_it_has_room(first, last, side):
+    figure = draw_loss_curves([Row("", [make_curve(0, 8), make_curve(first, last)], Shown())], ["test"])
     [axes] = figure.axes
-    assert axes.get_xscale() == "linear" and max(0, axes.get_xlim()[0]) == left
+    assert axes.get_xscale() == "linear" and axes.get_xlim()[0] <= 0 and axes.get_xlim()[1] >= max(8, last)
+    assert [text.get_horizontalalignment() for text in axes.texts] == ([side] if side else [])
     assert ("partly reset weights" in figure.get_label()) == (first > 0)
 
 
@@ -48,7 +49,7 @@ def test_seeds_with_other_evaluations_have_a_mean_curve_as_far_as_all_have_come(
         return [{"round": 10 * epoch, "epoch": epoch, TEST_LOSS: 10 - epoch + offset} for epoch in epochs]
 
     seeds = [log([0, 2, 4, 6], 0), log([0, 3, 5], 2)]
-    [line] = draw_loss_curves([Curve("both", seeds, {"color": "black"})], Shown().loss, ["test"]).axes[0].lines
+    [line] = draw_loss_curves([Row("", [Curve("both", seeds, {"color": "black"})], Shown())], ["test"]).axes[0].lines
     assert line.get_xydata().tolist() == [[epoch, 11 - epoch] for epoch in (0, 2, 3, 4, 5)]
     axes = Figure().subplots()
     assert draw_mean_curve(axes, seeds, "epoch", TEST_LOSS, alpha=0.1, color="black") == 5
@@ -61,8 +62,10 @@ def test_each_share_has_a_row_and_the_report_leads_with_the_result(tmp_path):
     flags = ["--stage1_dir", run, *"--pruning_algorithm if dice --train_ratio 0.9 0.5 --quiet".split()]
     assert main_pruned.main(flags) == 0
     figure = draw_stage_losses(run, has_both=True)
-    assert [axes.get_title("left").partition(":")[0] for axes in figure.axes] == 2 * ["50 % kept"] + 2 * ["90 % kept"]
+    assert [axes.get_title("left").partition(":")[0] for axes in figure.axes] == 3 * ["50 % kept"] + 3 * ["90 % kept"]
     assert len(figure.legends[0].texts) == 5 and all(len(axes.lines) == 5 for axes in figure.axes)
+    colours = [[line.get_color() for line in axes.lines] for axes in figure.axes]
+    assert colours == 6 * colours[:1]
     widths = {line.get_label(): line.get_linewidth() for line in figure.axes[0].lines}
     assert widths["stage 2: IF (triage)"] > 1.5 * widths["stage 2: random"]
 
@@ -77,8 +80,8 @@ def test_an_experiment_shows_both_losses_with_grey_controls(tmp_path):
     flags = "--pruning_algorithm if dice --train_ratio 0.7 --epochs 4 --stage2_from stage1 --stage2_epochs 1"
     figure = draw_experiment([prune(tmp_path, *flags.split()) / "experiment/experiment.json"], width=6.8, has_both=True)
     assert "mlp on digits" in figure.get_label()
-    assert [axes.get_ylabel().split()[0] for axes in figure.axes] == ["test", "training"]
-    for axes in figure.axes:
+    assert [axes.get_ylabel().split()[0] for axes in figure.axes[:2]] == ["test", "training"]
+    for axes in figure.axes[:2]:
         coloured = [line.get_label() for line in axes.lines if len(set(to_rgb(line.get_color()))) > 1]
         assert coloured == ["IF", "published DICE"] and len(axes.lines) == 6
     assert 0.7 < locate_epoch(figure.axes[1], 4) < 0.8  # four of five epochs, and the margins

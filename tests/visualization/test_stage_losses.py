@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import csv
+import os
 import shutil
 from pathlib import Path
 from typing import Any
@@ -83,7 +84,7 @@ def read_bands(figure: Figure) -> list[tuple[float, float]]:
 
 
 def assert_two_means(figure: Figure) -> None:
-    (axes,) = figure.axes
+    axes = figure.axes[0]
     assert axes.get_xlabel() == "epoch"
     np.testing.assert_allclose([line.get_ydata() for line in axes.lines], [[3], [2]] - 0.25 * np.arange(5))
     np.testing.assert_allclose(read_bands(figure), [(2.5, 3.5), (1.75, 2.25)])
@@ -119,13 +120,13 @@ def test_both_stages_are_two_means_with_bands_in_a_column(run, draw):
 def test_the_picture_goes_into_the_folder_of_the_run(run, capsys):
     assert plot_command.main([str(run), "--loss", "--width", "3.4"]) == 0
     assert capsys.readouterr().out == f"{run / 'loss.png'}\n"
-    assert imread(run / "loss.png").shape[:2] == (405, 510)
+    assert imread(run / "loss.png").shape[:2] == (382, 510)
 
 
 @pytest.mark.pixels
 def test_size_title_and_names_can_be_chosen(run, draw, capsys):
     figure = draw(run, "--loss", "--width", 5, "--height", 3, "--title", "Digits", "--names", "before", "after")
-    assert tuple(figure.get_size_inches()) == (5, 3) and figure.axes[0].get_title(loc="left") == "Digits"
+    assert tuple(figure.get_size_inches()) == (5, 3) and figure.get_suptitle() == "Digits"
     assert read_legend(figure) == ["before", "after"]
     capsys.readouterr()
     assert "each of the 3 curves: stage 1: all samples; " in refused(capsys, run, "--loss", "--names", "one")
@@ -160,13 +161,13 @@ def test_prunings_that_records_do_not_tell_apart_are_numbered(tmp_path, draw):
     assert read_legend(draw(tmp_path, "--loss"))[1:] == [f"stage 2: {PRUNED} ({k})" for k in (1, 2)]
 
 
-def test_older_runs_show_validation_curves_with_the_final_test_loss(tmp_path, draw, capsys):
+def test_older_runs_show_validation_curves_with_the_final_test_results(tmp_path, draw, capsys):
     make_stage(tmp_path, "stage1", 3, has_test=False)
     make_stage(tmp_path, IF, 2, has_test=False)
     assert "use --curves validation" in refused(capsys, tmp_path, "--curves", "test")
     figure = draw(tmp_path, "--loss")
     assert figure.axes[0].get_ylabel().startswith("validation loss")
-    assert read_legend(figure) == ["stage 1: all samples, final test loss 3", f"stage 2: {PRUNED}, final test loss 2"]
+    assert [line.get_xdata()[0] for line in figure.axes[-1].lines] == [0.3, 0.2]
 
 
 def test_runs_that_differ_in_more_than_the_seed_get_their_own_curves(tmp_path, draw, capsys):
@@ -275,6 +276,16 @@ def test_a_number_of_the_logs_is_drawn_by_its_name(tmp_path, draw, capsys):
     loss, norm = draw(tmp_path, "--curves", "test", "my/norm").axes
     assert norm.lines[0].get_xydata().tolist() == [[5, 7]] and norm.get_ylabel() == "my/norm"
     assert norm.get_ylim() != loss.get_ylim()
+
+
+def test_without_a_folder_the_latest_run_is_drawn(tmp_path, monkeypatch, draw, capsys):
+    monkeypatch.chdir(tmp_path)
+    assert "there is no run in results" in refused(capsys)
+    for name, time in ("a", 1), ("b/seed-0", 3), ("c", 2):
+        os.utime(make_stage(tmp_path / "results" / name, "stage1", time) / "metrics.jsonl", (time, time))
+    (tmp_path / "results" / "no run").mkdir()
+    assert draw("--curves", "test").axes[0].lines[0].get_ydata()[0] == 3
+    assert "the latest run, results/b" in capsys.readouterr().err
 
 
 def test_a_real_run_is_drawn(pruned_run, draw):

@@ -8,10 +8,10 @@ import textwrap
 from collections.abc import Hashable, Mapping, Sequence
 from typing import cast
 
+from matplotlib.artist import Artist
 from matplotlib.axes import Axes
 from matplotlib.figure import Figure
 from matplotlib.gridspec import GridSpec
-from matplotlib.lines import Line2D
 
 from decentralized.utils.errors import UsageError, unknown_name
 from decentralized.visualization.drawing import style
@@ -37,22 +37,25 @@ def count_columns(panels: int, width: float) -> int:
     return math.ceil(panels / rows)
 
 
-def choose_font_size(panels: int, width: float) -> int:
+def choose_font_size(columns: int, width: float) -> int:
     """Return the points of the smallest text: fewer in a column of a paper, and in narrow panels."""
-    return 9 if width > 5 and width / count_columns(panels, width) > 3 else 7
+    return 9 if width > 5 and width / columns > 3 else 7
 
 
-def add_panels(titles: Sequence[str], width: float, together: int = 1) -> Figure:
-    """Return a figure of this width in inches, with an empty panel for each title. Rows hold whole groups of
-    ``together`` panels."""
-    columns = together * max(1, count_columns(len(titles), width) // together)
-    rows = math.ceil(len(titles) / columns)
+def add_panels(titles: Sequence[str], width: float, widths: Sequence[float] = (1,)) -> Figure:
+    """Return a figure of this width in inches. Each title gets empty panels side by side, of these relative
+    ``widths``, and stands above the first."""
+    groups = count_columns(len(titles), width / sum(widths))
+    rows = math.ceil(len(titles) / groups)
+    columns = groups * len(widths)
     figure = Figure(figsize=(width, 0.3 + rows * min(3.4, max(1.6, 0.7 * width / columns))))
-    points = choose_font_size(len(titles), width) + 1
-    for place, title in enumerate(titles):
-        axes = figure.add_subplot(rows, columns, place + 1)
+    grid = figure.add_gridspec(rows, columns, width_ratios=[*widths] * groups)
+    points = choose_font_size(columns, width) + 1
+    for place in range(len(titles) * len(widths)):
+        figure.add_subplot(grid[place])
+    for title, axes in zip(titles, figure.axes[:: len(widths)], strict=True):
         if title:
-            axes.set_title(wrap_title(title, int(110 / points * (width / columns - 0.3))), fontsize=points)
+            axes.set_title(wrap_title(title, int(110 / points * (width / groups - 0.3))), fontsize=points)
     return figure
 
 
@@ -81,16 +84,19 @@ def finish_panels(figure: Figure) -> Figure:
     """Remove repeated labels, and add the legend. Return the figure."""
     width = figure.get_figwidth()
     columns = cast(GridSpec, figure.axes[0].get_gridspec()).ncols
-    points = choose_font_size(len(figure.axes), width)
-    has_one_quantity = len({axes.get_ylabel() for axes in figure.axes}) == 1
-    handles: dict[str, Line2D] = {}
+    points = choose_font_size(columns, width)
+    has_one_quantity = len({axes.get_ylabel() for axes in figure.axes} - {""}) == 1
+    handles: dict[str, Artist] = {}
     for place, axes in enumerate(figure.axes):
         axes.tick_params(which="both", labelsize=points)
-        axes.set_xlabel(axes.get_xlabel() if place + columns >= len(figure.axes) else "", fontsize=points + 1)
+        labels_below = [other.get_xlabel() for other in figure.axes[place + columns :: columns]]
+        axes.set_xlabel("" if axes.get_xlabel() in labels_below else axes.get_xlabel(), fontsize=points + 1)
         axes.set_ylabel("" if place % columns and has_one_quantity else axes.get_ylabel(), fontsize=points + 1)
         if place % columns and axes.get_shared_y_axes().joined(axes, figure.axes[place - 1]):
             axes.tick_params(axis="y", labelleft=False)
-        handles |= {str(line.get_label()): line for line in axes.lines}
+        for text in axes.texts:
+            text.set_fontsize(points)
+        handles |= {label: line for line, label in zip(*axes.get_legend_handles_labels(), strict=True)}
     letters = int(120 / points * width)  # that fit into a line
     labels = [style.plain(label, max(12, letters - 9)) for label in handles]
     legend_lines = math.ceil(len(labels) / max(1, letters // (6 + max(map(len, labels)))))

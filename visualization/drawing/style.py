@@ -63,7 +63,7 @@ MOST_EDGES = 20_000
 
 LONGEST_LABEL = 60  # letters of a legend's entry
 PRUNING = "pruning"
-LONGEST_RUN_NAME = 160  # letters of the name of a run, which gets several lines where it is long
+LONGEST_RUN_NAME = 600  # letters of the name of a run, which gets several lines where it is long
 LONGEST_OWNER = 24  # letters of an owner's name
 
 DPI = 150
@@ -268,13 +268,15 @@ def mark_pruning(axes: Axes, runs: Sequence[Lines], name: str = PRUNING) -> None
     """Mark the epochs at which stages continue from an earlier one: their round 0 lies there."""
     starts = {lines[0].get("epoch") for lines in runs if lines and lines[0].get("round") == 0}
     left_edge = min((lines[0].get("epoch") or 0 for lines in runs if lines), default=0)
+    right_edge = max((lines[-1].get("epoch") or 0 for lines in runs if lines), default=0)
     for epoch in sorted(filter(None, starts - {left_edge})):
         along_x = axes.get_xaxis_transform()
         axes.add_collection(
             LineCollection([[(epoch, 0), (epoch, 1)]], transform=along_x, colors=GREY, linewidths=0.8, gid=PRUNING),
             autolim=False,
         )
-        axes.text(epoch, 0.98, f"{name} ", transform=along_x, ha="right", va="top", color=GREY, fontsize=9)
+        side = "right" if 2 * epoch >= left_edge + right_edge else "left"  # the word stands where it has more room
+        axes.text(epoch, 0.98, f" {name} ", transform=along_x, ha=side, va="top", color=GREY, fontsize=9)
 
 
 def loss_scale(axes: Axes) -> None:
@@ -310,7 +312,8 @@ def log_ticks(axis: Axis) -> None:
 def round_ticks(axes: Axes, most: int = 6, whole: bool = True) -> None:
     """Write few and round numbers along x, ``whole`` ones where they count something; a single point gets room."""
     axes.xaxis.set_major_locator(MaxNLocator(most, integer=whole, steps=[1, 2, 5, 10]))
-    x = np.concatenate([curve.get_xdata() for curve in axes.lines] or [np.empty(0)])
+    curves = [curve for panel in axes.get_shared_x_axes().get_siblings(axes) for curve in panel.lines]
+    x = np.concatenate([curve.get_xdata() for curve in curves] or [np.empty(0)])
     if len(x) and np.ptp(x) == 0:
         axes.set_xlim(x[0] - 1, x[0] + 1)
 

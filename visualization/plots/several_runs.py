@@ -290,6 +290,7 @@ class Final:
     interval: tuple[float, float] | None = None  # of one run: 95 %, over the test samples
     progress: str = ""  # what is to be said of unfinished or missing seeds
     is_unfinished: bool = False  # no seed has ended
+    is_of_earlier_round: bool = False  # some seed has gone back to its best round
 
     @property
     def remark(self) -> str:
@@ -310,17 +311,21 @@ class Final:
 
 
 def load_final(run_dirs: Sequence[PathLike], measure: Measure = measures.ACCURACY) -> Final:
-    """The test figure of a run, or of the same run of several seeds; an accuracy of one run with its interval. Raises
-    UsageError where a record is damaged; a run that is not finished has none."""
+    """The test figure of a run with its interval, or that of each of its seeds. Raises UsageError where a record is
+    damaged; a run that is not finished has none."""
     results = [RunFolder(path).read_result() for path in run_dirs]
     values = [result and (result.loss if measure.name == "loss" else result.value) for result in results]
     values_S, path = np.array(values, dtype=float), RunFolder(run_dirs[0]).predictions_path
-    if len(results) > 1 or not results[0] or not measure.is_accuracy or not path.is_file():
-        return Final(values_S)
+    final = Final(values_S, is_of_earlier_round=any(one and one.rounds < one.rounds_trained for one in results))
+    if len(results) > 1 or not results[0] or measure.name == "loss":
+        return final
+    if not measure.is_accuracy or not path.is_file():
+        ends = results[0].interval
+        return replace(final, interval=(ends[0], ends[1])) if len(ends) == 2 and np.isfinite(ends).all() else final
     targets_m, predicted_m = read_predictions(run_dirs[0])
     if targets_m.ndim != 1 or not len(targets_m) or predicted_m.ndim != 1:
         raise damaged(path, "'targets' and 'predicted' must be lists, and not empty")
-    return Final(values_S, wilson_interval(int((targets_m == predicted_m).sum()), len(targets_m)))
+    return replace(final, interval=wilson_interval(int((targets_m == predicted_m).sum()), len(targets_m)))
 
 
 def load_group_final(group: StageGroup, measure: Measure) -> Final:
@@ -355,17 +360,19 @@ def draw_finals(
     names: Sequence[str],
     looks: Sequence[dict[str, Any]],
     measure: Measure = measures.ACCURACY,
+    size: float = 7,
 ) -> None:
-    """A row each, the first on top: its bar, a dot a seed, and the figure in words at the right edge."""
+    """A row each, the first on top: its bar, a dot a seed, and the figure in words at the right edge.
+    ``size``: of a mark, in points."""
     for row, (final, look) in enumerate(zip(finals, looks, strict=True)):
         color = look["color"]
         if final.ends:
-            axes.hlines(row, *final.ends, color=color, linewidth=2.2)
+            axes.hlines(row, *final.ends, color=color, linewidth=min(2.2, 0.3 * size))
         if len(final.values_S) > 1:
             spread = np.linspace(-0.14, 0.14, len(final.values_S))
-            axes.scatter(final.values_S, row + spread, s=9, color=color, alpha=0.5, linewidths=0)
+            axes.scatter(final.values_S, row + spread, s=(0.43 * size) ** 2, color=color, alpha=0.5, linewidths=0)
         fill = look.get("markerfacecolor", color)
-        axes.plot([final.mean], [row], look.get("marker", "o"), color=color, markerfacecolor=fill, markersize=7)
+        axes.plot([final.mean], [row], look.get("marker", "o"), color=color, markerfacecolor=fill, markersize=size)
         known = np.isfinite(final.mean)
         text = measure.text(final.mean) if known else UNFINISHED if final.is_unfinished else "no value"
         axes.text(1.02, row, text, transform=axes.get_yaxis_transform(), va="center", size=9)

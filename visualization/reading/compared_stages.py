@@ -18,7 +18,13 @@ from decentralized.utils.errors import UsageError
 from decentralized.utils.files import PathLike
 from decentralized.utils.registry import AUTO
 from decentralized.visualization.reading.run_names import name_rows, read_seeds_row
-from decentralized.visualization.reading.stage_groups import StageGroup, group_named_folders, group_stages, is_control
+from decentralized.visualization.reading.stage_groups import (
+    StageGroup,
+    group_named_folders,
+    group_stages,
+    is_by_label_check,
+    is_control,
+)
 
 MOST_PRUNINGS = 6  # of a run, in a figure that has not asked for all of them
 
@@ -170,8 +176,9 @@ def describe_pruning(group: StageGroup, stage1: StageGroup) -> str:
     try:
         share = statistics.mean(pruning["ratio"] if pruning else 1 for pruning in prunings)
         first = read_pruning(group)
-        method = name_pruning(first | {"is_control": any(map(is_control, group.stages))})
     except (KeyError, TypeError):
+        return ""
+    if "algorithm" not in first:
         return ""
     changes: dict[str, Any] = {"is_distilled": prunings[0].get("is_distilled")}
     if _read_continuation(group):
@@ -183,14 +190,29 @@ def describe_pruning(group: StageGroup, stage1: StageGroup) -> str:
     models = [RunFolder(one.stages[0]).read_setup()["config"].get("model") for one in (stage1, group)]
     if all(models) and models[0] != models[1]:
         changes["models"] = models
-    return name_stage2({"algorithm": first["algorithm"], "ratio": share, **changes}, method)
+    return name_stage2({"algorithm": first["algorithm"], "ratio": share, **changes}, name_method(group))
+
+
+def name_method(group: StageGroup) -> str:
+    """Return what has chosen the samples of a stage, such as "IF (cover)"."""
+    pruning = read_pruning(group)
+    if "algorithm" not in pruning:
+        return "all samples"
+    if is_by_label_check(group.stages):
+        return name_pruning(pruning | {"is_by_label_check": True})
+    return name_pruning(pruning | {"is_control": any(map(is_control, group.stages))})
 
 
 def _read_epochs(group: StageGroup) -> float | None:
     """Read the mean length of the seeds of a stage; None unless all of them have ended."""
-    results = [RunFolder(stage).read_result() for stage in group.stages]
-    epochs = [result.epochs for result in results if result and result.epochs > 0]
-    return round(statistics.mean(epochs), 2) if len(epochs) == len(results) + group.missing else None
+    epochs = []
+    for stage in map(RunFolder, group.stages):
+        result = stage.read_result()
+        if not result or not result.epochs > 0:
+            return None
+        has_gone_back = stage.read_setup()["config"].get("keep_best")  # to its best round, which the summary counts
+        epochs.append(result.epochs * result.rounds_trained / result.rounds if has_gone_back else result.epochs)
+    return None if group.missing else round(statistics.mean(epochs), 2)
 
 
 def _name_by_settings(groups: Sequence[StageGroup]) -> list[str]:

@@ -45,7 +45,7 @@ def report_of(folder: Path, stage: Path) -> Report:
     found = wrong_labels.detected(run)
     there = [section for section in sections(run) if section.parts]
     final = load_final([run.stage], run.metric) if run.summary else None
-    headlines = list_headlines(run, final.interval or _interval(run)) if final else []
+    headlines = list_headlines(run, final.interval) if final else []
     summary = [*describe_prunings(run.comparisons), *summarize_counts(run.run_folder.read_counts())]
     summary += [*summarize_check(run.label_check), *wrong_labels.say_detected(found), *summarize(run)]
     return Report(folder.resolve().name, summary, there, data(run), headlines)
@@ -68,11 +68,6 @@ def summarize(run: Records) -> list[Text]:
     found += describe_outdated_scores(run)
     found += describe_workers(run)
     return [*found, *describe_edges(run), describe_audit(run), *describe_smoothness(run)]
-
-
-def _interval(run: Records) -> tuple[float, float] | None:
-    found = run.summary.get(f"test_{run.metric.name}_interval")
-    return tuple(found) if found and None not in found else None
 
 
 def sections(run: Records) -> list[Section]:

@@ -6,7 +6,9 @@ import shutil
 import pytest
 
 import decentralized as dl
+from decentralized.peers.pruning.stored_prunings import summarize_prunings
 from decentralized.storage.folder_reader import RunFolder
+from decentralized.storage.run_files import write_json
 from decentralized.visualization import plot_command
 from decentralized.visualization.plot_utils import draw_stage_losses
 from decentralized.visualization.reading.run_rows import find_runs
@@ -23,7 +25,7 @@ def copy_owner(name, tmp_path):
 
 def list_curves(folder):
     lines = draw_stage_losses(folder, has_both=True).axes[0].lines
-    return {line.get_label().partition(", final")[0]: line.get_xdata() for line in lines if line.get_label()[0] != "_"}
+    return {line.get_label(): line.get_xdata() for line in lines if line.get_label()[0] != "_"}
 
 
 @pytest.mark.slow
@@ -52,6 +54,18 @@ def test_a_continued_correction_begins_where_stage_1_ends(tmp_path):
     stage1, *later = curves.values()
     assert all(epochs[0] == stage1[-1] for epochs in later)
     assert ["for as many steps" in name for name in curves] == [False, True, False]
+
+
+def test_the_figure_has_the_results_and_the_verdict_of_the_team(tmp_path):
+    pruning = copy_owner("pruned", tmp_path) / "pruning_if_auto"
+    verdict = load(pruning / "verdict.json")
+    write_json(pruning / "verdict.json", verdict | {"is_by_label_check": True})
+    figure = draw_stage_losses(pruning)
+    stage1, pruned, random = verdict["team"]["accuracies"]
+    assert [line.get_xdata()[0] for line in figure.axes[1].lines] == [stage1, random, pruned]
+    assert f"{100 * verdict['over_random']['accuracy']['mean']:+.1f} points" in figure.get_label()
+    assert "by label check" in figure.get_label() and "label check" in figure.legends[0].texts[2].get_text()
+    assert "pruning by label check" in summarize_prunings(RunFolder(pruning.parent))[0].text
 
 
 def test_the_table_of_runs_has_the_owners_results(tmp_path):
