@@ -100,7 +100,7 @@ def read_comparison(stage: Path, verdict_path: Path) -> dict[str, Any]:
     for method in filter(CONTROL_FOLDERS.__contains__, verdict["controls"]):
         runs["control" if method == "random" else "equal_steps"] = [stage.with_name(CONTROL_FOLDERS[method])]
     figures = {role: [value] for role, value in zip(runs, verdict["team"]["accuracies"], strict=False)}
-    comparison = read_pruning(stage, verdict_path, stage1_epochs=0) | verdict
+    comparison: dict[str, Any] = {**read_pruning(stage, verdict_path, stage1_epochs=0), **verdict}
     for name in "over_stage1", "over_random", "over_equal_steps":
         if lead := comparison[name]:
             comparison[name] = [lead["accuracy"][end] for end in ("mean", "low", "high")]

@@ -21,6 +21,7 @@ from decentralized.visualization.reading.stage_groups import StageGroup
 from decentralized.visualization.reading.stage_verdicts import Compared, find_role
 
 LONGEST_NAME = 22  # letters of a line
+MARGIN = 0.06  # of the shared scale, so that no mark is cut off
 
 
 class Panel(NamedTuple):
@@ -66,8 +67,9 @@ def draw_panels(panels: Sequence[Panel], is_labelled: bool, mark_size: float) ->
     for metric in {panel.metric for panel in panels}:
         alike = [panel.axes for panel in panels if panel.metric == metric]
         limits = [limit for axes in alike for limit in axes.get_xlim()]
+        margin = MARGIN * (max(limits) - min(limits))
         for axes in alike:
-            axes.set_xlim(min(limits), max(limits))
+            axes.set_xlim(min(limits) - margin, max(limits) + margin)
 
 
 def describe_panels(finals: Sequence[Final]) -> list[str]:

@@ -91,7 +91,7 @@ def is_by_label_check(stages: Sequence[Path]) -> bool:
         pruning = stage.read_setup()["pruning"] or {}
         path = stage.parent.locate_comparison(stage.path.name.removeprefix("stage2_"))
         if pruning.get("is_auto") and path.is_file():
-            pruning = RunFolder.read_comparison(path)
+            pruning = dict(RunFolder.read_comparison(path))
         if not pruning_sentences.is_by_label_check(pruning):
             return False
     return True
