@@ -229,6 +229,7 @@ def run_pruning(owner: OwnerRun, pruning: Pruning, requests: Mapping[int, Reques
     # 4. Only now are the models tested.
     pool.enter(find_phase(owner, max(COMPARE, CONTROL + len(controls))))
     verdict = compare_models(job, models, counts_N, pool, notes, controls, selection.has_picked_checks)
+    verdict = dataclasses.replace(verdict, is_by_label_check=selection.is_by_label_check)
     if verdict.is_guessing and selection.harmful_owners:
         verdict.notes.append(publish_obstacle(pool.names, GUESSING, owner.run))
     else:

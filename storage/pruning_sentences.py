@@ -85,7 +85,6 @@ REWEIGHTED = (
     "each worker's loss was weighted by its number of samples in stage 2 but not in stage 1, which alone can change "
     "the result (to avoid this, give stage 1 --worker_weights samples)"
 )
-BY_LABEL_CHECK = "the scores removed no sample, so this result is due to the label check alone"
 COVER, INFLUENTIAL = "cover", "influential"  # the rules of triage, as records name them
 OF_TRIAGE = {
     COVER: "a representative subset of each class, as it does with small data, and preferred large absolute scores",
@@ -130,7 +129,9 @@ def name_pruning(pruning: Mapping[str, Any]) -> str:
     if pruning["algorithm"] == "noprune" and pruning.get("is_control"):
         return EQUAL_STEPS
     name = spell_method(pruning["algorithm"], pruning.get("is_centred"))
-    if selection := get_selection(pruning):
+    if is_by_label_check(pruning):
+        name = "label check"
+    elif selection := get_selection(pruning):
         name += f" ({spell_selection(selection)})"
     if pruning.get("steps", 1) > 1:
         name += f" in {pruning['steps']} steps"
@@ -344,9 +345,7 @@ def _list_caveats(record: Mapping[str, Any]) -> list[str]:
         caveats.append(describe_removers(record["removed_by"]))
     caveats += describe_triage(record.get("triage"), record["algorithm"])
     caveats += _describe_missing_evidence(record)
-    if is_by_label_check(record):
-        caveats.append(BY_LABEL_CHECK)
-    elif has_joint_causes(record):
+    if has_joint_causes(record) and not is_by_label_check(record):
         caveats.append(describe_joint_causes(record["selection"]))
     if record.get("is_reweighted"):
         caveats.append(REWEIGHTED)
@@ -411,8 +410,8 @@ def describe_joint_causes(selection: str) -> str:
 
 def is_by_label_check(record: Mapping[str, Any]) -> bool:
     """Return whether ``auto`` has removed samples although it found none harmful."""
-    is_one_seed = record.get("seeds", 1) == 1
-    return bool(record.get("is_auto") and record.get("no_harm")) and is_one_seed and record["ratio"] < 1
+    has_found_nothing = record.get("is_auto") and record.get("no_harm") and record.get("seeds", 1) == 1
+    return bool(record.get("is_by_label_check") or has_found_nothing) and record["ratio"] < 1
 
 
 def has_joint_causes(record: Mapping[str, Any]) -> bool:

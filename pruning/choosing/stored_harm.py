@@ -165,6 +165,11 @@ def ignores_sign(stage1: Stage1, method: str, share: Share) -> bool:
     return entry.ignores_sign
 
 
+def finds_harmful_samples(stage1: Stage1, method: str) -> bool:
+    """Return whether a method calls any sample harmful. If not, ``auto`` removes only wrong labels."""
+    return has_sign(method) and has_fair_validation(stage1) and bool(np.any(load_harm(stage1, method).is_harmful_m))
+
+
 def explain_missing_harm(stage1: Stage1, method: str, share: Share) -> dict[str, list[str]]:
     """Return what records say where the test of harm has found nothing for a pruning, which then ignores the sign of
     the scores."""

@@ -20,7 +20,7 @@ from decentralized.labels.checked_run import prepare_check
 from decentralized.labels.record_store import load_record
 from decentralized.labels.refit.picked_checks import has_picked_checks
 from decentralized.pruning.choosing.sample_table import list_rules
-from decentralized.pruning.choosing.stored_harm import explain_missing_harm, ignores_sign
+from decentralized.pruning.choosing.stored_harm import explain_missing_harm, finds_harmful_samples, ignores_sign
 from decentralized.pruning.stage2.fallback import should_fall_back
 from decentralized.pruning.stage2.folders import comparison_name, find_stage2, label_judge
 from decentralized.pruning.stage2.losing_groups import find_losers, list_missed_classes
@@ -145,6 +145,8 @@ def compare_stages(
     if isinstance(stage1, Stage1) and method not in UNSCORED and ratio != 1:
         record |= list_rules(stage1, [str(stage1.config.prunes_by)], [ratio])
         record |= explain_missing_harm(stage1, method, ratio)
+        if ratio == AUTO and not finds_harmful_samples(stage1, method):
+            record["is_by_label_check"] = True
         if ignores_sign(stage1, str(stage1.config.prunes_by), ratio):
             record["is_by_magnitude"] = True
         if has_joint_causes(record):
