@@ -103,18 +103,12 @@ def read_flags(command: Command) -> list[Flag]:
     return flags
 
 
-@cache
-def find_plain_defaults(config_class: type[Config]) -> dict[str, Any]:
-    """Return the defaults that follow from others, as a command without flags has them."""
-    return choose_defaults(config_class, {})
-
-
 def read_field(config_class: type[Config], actions: Sequence[argparse.Action]) -> Flag:
     """Return a flag that is a field of a configuration."""
     name = actions[0].dest
     field = config_class.__dataclass_fields__[name]
     meaning = field.metadata["help"].replace("%%", "%")
-    value = find_plain_defaults(config_class).get(name, field.default)
+    value = choose_defaults(config_class, {}).get(name, field.default)  # as a command without flags has it
     default = format_value(value)
     if value in (None, ()):
         meaning, default_in_words = split_default(meaning)
