@@ -40,6 +40,10 @@ class MissingPackage(UsageError):
     """Files cannot be read, because an optional package is not installed."""
 
 
+class WrongScores(UsageError):
+    """Scores are known to be wrong, so they are not written. A command that has chosen the method takes another."""
+
+
 class ConstantAnswerWarning(UserWarning):
     """A trained model gives the same answer for all test samples."""
 
