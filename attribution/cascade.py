@@ -49,6 +49,7 @@ from decentralized.attribution.adjoint import Adjoint, Products, backpropagate_r
 from decentralized.attribution.method import Limits, Memory, Method, Options, compute_objective
 from decentralized.attribution.trajectory import Trajectory
 from decentralized.storage.tensor_files import Unfinished
+from decentralized.utils.errors import WrongScores
 from decentralized.utils.process.devices import send
 from decentralized.utils.process.progress import Progress, ignored
 
@@ -99,7 +100,7 @@ def unpack_state(state: dict[str, Tensor], device: torch.device) -> tuple[Adjoin
 
 
 def score_by_cascade(trajectory: Trajectory, options: Options, progress: Progress) -> Tensor:
-    """Return -w dF/dw [n] over the whole run. Warn where it cannot predict removals.
+    """Return -w dF/dw [n] over the whole run. Raise :class:`WrongScores` where it cannot predict removals.
 
     A loss above 0 falls by no more than itself. Where the removal of a random 5 % would typically lower it by more,
     derivatives have grown exponentially through a chaotic training (ResNet18 with BatchNorm: 4 million times the
@@ -108,7 +109,7 @@ def score_by_cascade(trajectory: Trajectory, options: Options, progress: Progres
     slopes_n = differentiate_run(trajectory, gradient_ND, progress, trajectory.unfinished)
     found = torch.cat([slopes_n, value.detach().double().reshape(1)]).cpu()  # waits for the device once
     scores_n, loss = -found[:-1] * trajectory.sample_weights_n, found[-1].item()
-    warn_of_chaos(scores_n.norm().item(), loss)
+    check_possible(scores_n.norm().item(), loss, has_steps=trajectory.num_steps > 0)
     return scores_n
 
 
@@ -123,22 +124,27 @@ def score_each_objective(trajectory: Trajectory, options: Options, progress: Pro
     return -differentiate_run(trajectory, gradient_QND, progress).cpu() * trajectory.sample_weights_n
 
 
-def warn_of_chaos(norm: float, loss: float, has_steps: bool = True) -> None:
-    """Warn where scores of this norm predict changes that the loss cannot have. ``has_steps``: the model was trained in
-    steps, and not solved for."""
-    advice = (
-        "Use kfac in a simulation, a smaller --lr, fewer --epochs, or a smooth network: --model resnet9_smooth, "
-        "cnn_smooth_stem, mlp_smooth or gpt_smooth"
-    )
-    if not has_steps:
-        advice = "The regression depends strongly on single samples: use more training and validation samples"
+def check_possible(norm: float, loss: float, has_steps: bool) -> None:
+    """Refuse scores of this norm if they predict changes that the loss cannot have.
+
+    A model that was solved for, without steps, gets only a warning. Its scores are its exact influence function."""
     change = (REMOVED * (1 - REMOVED)) ** 0.5 * norm  # the standard deviation
-    if loss > 0 and not change <= loss:
-        warnings.warn(
-            f"cascade scores are unreliable for this run: they predict a loss change of {change:.2g} for removing "
-            f"{100 * REMOVED:.0f} % of the samples, at a loss of {loss:.2g}. {advice} (docs/manual/influence.md)",
-            stacklevel=2,
+    if not loss > 0 or change <= loss:
+        return
+    fact = (
+        f"they predict a loss change of {change:.2g} for removing {100 * REMOVED:.0f} % of the samples, at a loss of "
+        f"{loss:.2g}"
+    )
+    if has_steps:
+        raise WrongScores(
+            f"the cascade scores of this run are impossible ({fact}): use another method, or train smoothly "
+            "(docs/manual/influence.md)."
         )
+    warnings.warn(
+        f"cascade scores are unreliable for this run: {fact}. The regression depends strongly on single samples: use "
+        "more training and validation samples (docs/manual/influence.md)",
+        stacklevel=2,
+    )
 
 
 METHOD = Method(

@@ -33,7 +33,7 @@ from decentralized.peers.owner_state import SentSums
 from decentralized.peers.pruning import own_choice, team_judge
 from decentralized.peers.pruning.harmful_owners import publish_harmful_owners, publish_obstacle
 from decentralized.peers.pruning.own_choice import Selection
-from decentralized.peers.pruning.own_labels import PICTURE, clean_own_labels, publish_own_check
+from decentralized.peers.pruning.own_labels import PICTURE, clean_own_labels, publish_cleaned, publish_own_check
 from decentralized.peers.pruning.pruned_training import derive_job, plan_trainings, share_kept_counts, train_pruned
 from decentralized.peers.pruning.pruning_request import (
     NOT_LOADED,
@@ -241,6 +241,7 @@ def run_pruning(owner: OwnerRun, pruning: Pruning, requests: Mapping[int, Reques
         verdict = dataclasses.replace(verdict, validation_losses=losses)
     if verdict.has_new_model:  # stage 1 has shown that a file of this network gives the tested answers
         write_model(job, owner.fleet, models[PRUNED], RunFolder(folder).model_path)
+    publish_cleaned(owner.run, folder, has_fallen_back=verdict.validation_losses is not None)
     write_record(folder / VERDICT, dataclasses.replace(verdict, pruning=pruning))
 
 
@@ -311,9 +312,13 @@ def score_by_cascade(
     if len(validation.owners) == len(requests) and all(request.has_scores for request in requests.values()):
         return read_scores(owner.run.locate_scores("cascade"))["scores"]
     unfinished = Unfinished(folder / "cascade.unfinished")
-    with owner.post.move_phases({SCORE: find_phase(owner, CASCADE)}):
-        stage = owner.run.stage1.path
-        scores_n = score_own_samples(owner.job, owner.fleet, owner.pool, stage, unfinished, validation.owners)
+    try:
+        with owner.post.move_phases({SCORE: find_phase(owner, CASCADE)}):
+            stage = owner.run.stage1.path
+            scores_n = score_own_samples(owner.job, owner.fleet, owner.pool, stage, unfinished, validation.owners)
+    except TeamRefusal:
+        unfinished.remove()  # a later request begins anew
+        raise
     unfinished.remove()
     return scores_n[owner.job.train_ids].numpy()
 

@@ -415,13 +415,20 @@ class OwnerRun:
             if self.state.is_pruning(journal):
                 raise UsageError("the owners have begun a pruning: finish it with 'prune', and score afterwards.")
             self.restore_stage1()
-            scores_n = score_own_samples(self.job, self.fleet, self.pool, self.run.stage1.path, unfinished)
-            if self.state.scored_without is None:
-                own_results.write_own_scores(self.job, self.run, scores_n, self._name_absent_owners())
+            try:
+                scores_n = score_own_samples(self.job, self.fleet, self.pool, self.run.stage1.path, unfinished)
+            except TeamRefusal as refusal:  # which ends the scoring, so that the owners can prune
+                self.state.score_refusal = str(refusal)
+            else:
+                if self.state.scored_without is None or not path.is_dir():
+                    own_results.write_own_scores(self.job, self.run, scores_n, self._name_absent_owners())
+                self.state.score_refusal = ""
             self.state.scored_without = self.state.without
             self.state.save(self.run.path)
-        elif not path.is_dir():
+        elif not path.is_dir() and not self.state.score_refusal:
             raise UsageError(f"{path} was deleted, and the others have ended their part of the scores: restore it.")
         if self.is_at_scores():
             journal.delete_before(journal.position)
         unfinished.remove()
+        if self.state.score_refusal and not path.is_dir():
+            raise TeamRefusal(self.state.score_refusal)

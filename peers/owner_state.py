@@ -36,7 +36,7 @@ class OwnerState:
     ``since`` which it does, and those ``before`` it; the bytes of earlier commands; and without whom it has
     scored, once it has. ``is_cleaned``: its journal is deleted. ``prunings``: the name of each request to prune that
     has ended, or '' where it was refused. ``sent_sums``: of each judge. ``format``: of the version that began the run,
-    which can still finish what this one refuses."""
+    which can still finish what this one refuses. ``score_refusal``: why 'score' has ended without scores."""
 
     team: str
     owner: str
@@ -54,6 +54,7 @@ class OwnerState:
     prunings: Annotated[list[str], Key(default=[])] = dataclasses.field(default_factory=list)
     sent_sums: Annotated[list[SentSums], Key(default=[])] = dataclasses.field(default_factory=list)
     format: Count = FORMAT
+    score_refusal: Annotated[str, Key(default="")] = ""
 
     def is_pruning(self, journal: Journal) -> bool:
         """Return whether a pruning has begun, and can still be finished."""

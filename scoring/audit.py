@@ -17,6 +17,7 @@ Legend: M groups, g samples of a group, R repeats, n samples, N workers, Q queri
 
 from __future__ import annotations
 
+import dataclasses
 import warnings
 from collections.abc import Callable, Mapping
 from functools import partial
@@ -40,16 +41,17 @@ from decentralized.scoring.retrain import (
     retrain,
     train_replicas,
 )
-from decentralized.scoring.stage1 import Stage1, describe_objective
+from decentralized.scoring.stage1 import Stage1, describe_objective, select_methods
 from decentralized.scoring.worker_audit import audit_workers
 from decentralized.storage.folder_reader import RunFolder
 from decentralized.storage.pruning_sentences import UNSCORED
 from decentralized.storage.run_files import write_json
 from decentralized.storage.score_sentences import describe_flipped_labels
+from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.digest import digest_tensors
-from decentralized.utils.errors import UsageError
+from decentralized.utils.errors import UsageError, WrongScores
 from decentralized.utils.process.pending_results import run_each
-from decentralized.utils.process.progress import bar
+from decentralized.utils.process.progress import bar, say
 from decentralized.utils.random import permutations
 from decentralized.utils.statistics import (
     compute_ceiling,
@@ -71,8 +73,8 @@ def audit(stage1: Stage1) -> dict[str, Any]:
     The result has each method's LDS with its interval, the actual changes, and further signs of how reliable the scores
     are.
     """
+    scores = load_audited_scores(stage1)
     config, ids = stage1.config, stage1.job.train_ids
-    scores = {stage1.label(method): stage1.scores(method)[0] for method in config.methods}
     groups_Mg = draw_groups(stage1)
     R = config.audit_repeats
     measurements: list[Callable[[], Any]] = [partial(measure_smoothness, stage1)]
@@ -117,6 +119,22 @@ def audit(stage1: Stage1) -> dict[str, Any]:
             record["queries"]["ceiling"] = measure_ceiling(np.stack(query_changes))
     write_json(RunFolder(stage1.folder).audit_path, record)
     return record
+
+
+def load_audited_scores(stage1: Stage1) -> dict[str, Tensor]:
+    """Return the scores of ``--methods`` by their labels. A default method whose scores are wrong leaves that list."""
+    config, scores = stage1.config, {}
+    defaults = select_methods(dataclasses.replace(config, methods=PruningConfig.methods), stage1.job).methods
+    for method in config.methods:
+        try:
+            scores[stage1.label(method)] = stage1.scores(method)[0]
+        except WrongScores as error:
+            if config.methods != defaults or method == config.prunes_by:
+                raise
+            say(error.describe_remedy(f"the audit leaves out {method}"))
+            others = tuple(name for name in stage1.config.methods if name != method)
+            stage1.config = dataclasses.replace(stage1.config, methods=others)
+    return scores
 
 
 def measure_ceiling(changes_RMQ: np.ndarray) -> float:

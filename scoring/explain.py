@@ -43,8 +43,9 @@ from decentralized.storage.score_files import describe_weights
 from decentralized.storage.score_sentences import describe_explanations
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.prediction.trained_model import TrainedModel, open_model
-from decentralized.utils.errors import UsageError
+from decentralized.utils.errors import UsageError, WrongScores
 from decentralized.utils.process.progress import say
+from decentralized.utils.registry import DEEP_METHOD
 
 NAMED = 5  # training samples that are named for each query, of those that helped and of those that harmed
 LONGEST_TEXT = 200  # letters of a text that are recorded
@@ -62,8 +63,7 @@ def explain(stage1: Stage1, asked: Sequence[str] | Queries) -> dict[str, Any]:
     what was measured.
     """
     queries, data = asked if isinstance(asked, Queries) else find_queries(stage1, asked), stage1.job.dataset
-    method = find_explainer(stage1)
-    scores_Qn = score_predictions(stage1, method, queries)
+    method, scores_Qn = score_by_explainer(stage1, queries)
     losses_Q, outputs_QC, targets_Q = evaluate_queries(stage1, queries)
     worker_n, ids = stage1.run.worker_of_n.cpu(), stage1.job.train_ids
     strata_n, names = data.task.strata(data.targets_n), data.task.stratum_names(data.targets_n)
@@ -110,6 +110,19 @@ def explain(stage1: Stage1, asked: Sequence[str] | Queries) -> dict[str, Any]:
         })  # fmt: skip
     write_json(RunFolder(stage1.folder).explain_path, record)
     return record
+
+
+def score_by_explainer(stage1: Stage1, queries: Queries) -> tuple[str, Tensor]:
+    """Return the method that explains, and its scores [Q, n]. Unless one is named, kfac replaces a wrong one."""
+    method = find_explainer(stage1)
+    try:
+        return method, score_predictions(stage1, method, queries)
+    except WrongScores as error:
+        if stage1.config.explains_by:
+            raise
+        say(error.describe_remedy(f"{DEEP_METHOD} explains instead of {method}"))
+    stage1.run.release()
+    return DEEP_METHOD, score_predictions(stage1, DEEP_METHOD, queries)
 
 
 # ---- what --explain names -------------------------------------------------------------------------------------------

@@ -41,17 +41,17 @@ def score_folds(
     """Return these scores, and the influences [G, n] on the cross-entropy of each fold."""
     job = run.job
     sets = [batch_samples(run.objective_samples, run.val_ids), *batch_folds(job.samples, folds)]
-    scores_Qn = sum_over_models(run, options, batch_samples(job.samples, job.train_ids), sets, progress)
+    scores_Qn = sum_over_models(run, options, batch_training(job), sets, progress)
     return scores_Qn[0] / len(run.val_ids), scores_Qn[1:]
 
 
 def score_queries(run: RecordedRun, options: Options, progress: Progress) -> Tensor:
     """Return the scores [Q, n] for each sample that judges the run: for its margin, or without classes for its loss."""
     samples = run.job.samples
-    train = batch_samples(samples, run.job.train_ids)
+    train = batch_training(run.job)
     queries = batch_samples(run.objective_samples, run.val_ids)
     if samples.task.one_class:
-        train = train._replace(loss=weigh_classes(samples, kfac.compute_tempered_losses))
+        train = batch_training(run.job, weigh_classes(samples, kfac.compute_tempered_losses))
         queries = queries._replace(loss=kfac.negate_margins)
     return sum_over_models(run, options, train, queries, progress)
 
@@ -118,6 +118,23 @@ def batch_samples(samples: Samples, ids: Tensor) -> Batches:
         read=lambda ids_B: samples.plain(send(ids_B, samples.targets_n.device)),
         loss=lambda outputs, targets: samples.task.losses(outputs[None], targets[None])[0],
     )
+
+
+def batch_training(job: Job, loss: Loss | None = None) -> Batches:
+    """Return the training samples with the loss of their task, or with another. It gets the logits that steps got."""
+    samples = job.trained_samples
+    plain = batch_samples(samples, job.train_ids)
+    plain = plain._replace(loss=loss or plain.loss)
+    if samples.adjustment is None:
+        return plain
+
+    def read_with_ids(ids_B: Tensor) -> tuple[Tensor, Tensor]:
+        return plain.read(ids_B)[0], send(ids_B, samples.targets_n.device)
+
+    def compute_adjusted_losses(outputs_BC: Tensor, ids_B: Tensor) -> Tensor:
+        return plain.loss(samples.adjust(outputs_BC, ids_B), samples.targets_n[ids_B])
+
+    return Batches(job.train_ids, read_with_ids, compute_adjusted_losses)
 
 
 def batch_folds(samples: Samples, folds: Sequence[Tensor]) -> list[Batches]:

@@ -36,11 +36,12 @@ from decentralized.storage.tensor_files import Unfinished, load_tensor
 from decentralized.training.core.prepared_job import Job
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.digest import digest_json, digest_tensors
-from decentralized.utils.errors import UsageError
+from decentralized.utils.errors import UsageError, WrongScores
 from decentralized.utils.process.progress import bar
 from decentralized.utils.random import permutations, uniform
 from decentralized.utils.registry import (
     BASELINES,
+    DEEP_METHOD,
     INFLUENCE,
     RANDOM_SCORES,
     get_selection_entry,
@@ -98,11 +99,16 @@ def load_scores(stage1: ScoredRun, method: str, fold: tuple[int, int] | None = N
     if is_renewed:
         unfinished.remove()
     is_quiet = config.quiet or method in ("random", RANDOM_SCORES)  # which take no time
-    with bar(load_method(method).ticks(run, options), f"scoring with {label}", "step", is_quiet) as ticks:
-        with run.judged_by(val_ids, unfinished=unfinished):
-            scores_n = score_samples(method, run, options, ticks.update)
-        run.finish_replay()
-    run.release()
+    try:
+        with bar(load_method(method).ticks(run, options), f"scoring with {label}", "step", is_quiet) as ticks:
+            with run.judged_by(val_ids, unfinished=unfinished):
+                scores_n = score_samples(method, run, options, ticks.update)
+            run.finish_replay()
+    except WrongScores:
+        unfinished.remove()  # or the next command would go on from wrong sums
+        raise
+    finally:
+        run.release()
     if not bool(scores_n[run.worker_of_n.cpu() >= 0].isfinite().all()):
         raise UsageError(
             f"the scores of {method} are not finite: train with a smaller --lr, or use another --pruning_algorithm."
@@ -155,6 +161,7 @@ def load_result(run: TrainedRun, path: Path, name: str, compute: Callable[[], Te
 def locate_folds(stage1: TrainedRun, method: str, val_ids: Tensor, options: Options) -> Path:
     """Return the file of a method's influences on the folds. A pruning and the check of labels share it."""
     read = {name: getattr(options, name) for name in load_method(method).reads if name != "objective"}
+    read |= describe_loss(stage1.job, method)
     run = stage1.job.identity["digest"], stage1.final_state
     digest = digest_json([run, method, read, digest_tensors({"ids": val_ids})])
     return RunFolder(stage1.folder).influence_path / f"folds-{digest[:12]}.safetensors"
@@ -287,7 +294,13 @@ def list_score_settings(stage1: ScoredRun, method: str) -> dict[str, Any]:
         "rounds": stage1.run.rounds,
         "final_state": stage1.final_state,
         **describe_weights(vars(stage1.config), method),
+        **describe_loss(stage1.job, method),
     }
+
+
+def describe_loss(job: Job, method: str) -> dict[str, bool]:
+    """Return the entry that tells kfac's results from those of older versions, which ignored adjusted logits."""
+    return {"is_adjusted": True} if method == DEEP_METHOD and job.class_counts_C is not None else {}
 
 
 def read_sound_scores(path: Path, *names: Sequence[str]) -> dict[str, Any] | None:

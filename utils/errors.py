@@ -43,6 +43,11 @@ class MissingPackage(UsageError):
 class WrongScores(UsageError):
     """Scores are known to be wrong, so they are not written. A command that has chosen the method takes another."""
 
+    def describe_remedy(self, remedy: str) -> str:
+        """Return the cause with what the command does instead. The advice, after the last colon, is left out."""
+        cause, _, advice = str(self).rpartition(": ")
+        return f"{remedy}, because {cause or advice}"
+
 
 class ConstantAnswerWarning(UserWarning):
     """A trained model gives the same answer for all test samples."""

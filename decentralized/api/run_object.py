@@ -46,10 +46,9 @@ from decentralized.pruning.outputs.removal_reasons import publish_checked_data
 from decentralized.pruning.outputs.stage2_results import publish_stage2
 from decentralized.pruning.outputs.worker_table import list_worker_names, load_worker_verdict
 from decentralized.scoring.audit import audit
-from decentralized.scoring.explain import cut_texts, explain, find_queries, list_values
+from decentralized.scoring.explain import cut_texts, explain, find_queries, list_values, score_by_explainer
 from decentralized.scoring.method_limits import reads_last_model
-from decentralized.scoring.query_scores import Queries, name_quantity, score_predictions
-from decentralized.scoring.reliability import find_explainer
+from decentralized.scoring.query_scores import Queries, name_quantity
 from decentralized.scoring.score_cache import find_stored_scores, list_score_settings, list_unscored
 from decentralized.scoring.selections import announce_selections
 from decentralized.scoring.stage1 import Stage1, open_finished_run, open_stage1
@@ -80,10 +79,10 @@ from decentralized.utils.config.conditions import asks_graph
 from decentralized.utils.config.origins import remember_flags
 from decentralized.utils.config.parser import parse, read_flags
 from decentralized.utils.config.pruning_flags import PruningConfig, choose_pruning_method
-from decentralized.utils.errors import UsageError, unknown_name
+from decentralized.utils.errors import UsageError, WrongScores, unknown_name
 from decentralized.utils.process.lock import UnwritableFolder
 from decentralized.utils.process.progress import say
-from decentralized.utils.registry import BASELINES, OF_OBJECT, Share, knows
+from decentralized.utils.registry import BASELINES, EXACT_METHOD, OF_OBJECT, Share, knows
 from decentralized.workers.engines.row_layout import RowLayout
 
 if TYPE_CHECKING:
@@ -364,12 +363,19 @@ class Run:
 
     # ---- scores -----------------------------------------------------------------------------------
 
-    def scores(self, method: Any = "cascade", **flags: Any) -> pd.Series:
+    def scores(self, method: Any = None, **flags: Any) -> pd.Series:
         """Return a Series with the score of each sample. A positive score means that the sample helped the model.
 
         Samples that were not trained on get NaN. ``method`` is "cascade", "dice", "delete", "if", "kfac", "el2n",
         "forgetting", "random" or your own method. ``flags`` are flags of ``main_pruned.py``.
+        The default is "cascade", or "if" where cascade's scores would be wrong. The Series is named after its method.
         """
+        if method is None:
+            try:
+                return self.scores(EXACT_METHOD, **flags)
+            except WrongScores as error:
+                say(error.describe_remedy(f"IF scores instead of {EXACT_METHOD}"))
+            return self.scores("if", **flags)
         method = name_method(method)
         try:
             scores_n, ids = self._load_scores(method, flags)
@@ -389,9 +395,9 @@ class Run:
         """
         is_replayed = not reads_last_model(method, flags)
         with self._opened(ask_for_explanation(method, drop_other_jobs(flags)), is_replayed) as stage1:
-            queries, method = self._find_queries(stage1, inputs), find_explainer(stage1)
-            scores_Qn = score_predictions(stage1, method, queries).numpy()
-            table = self._name_scores(scores_Qn, stage1.job.train_ids.numpy())
+            queries = self._find_queries(stage1, inputs)
+            method, scores_Qn = score_by_explainer(stage1, queries)
+            table = self._name_scores(scores_Qn.numpy(), stage1.job.train_ids.numpy())
             table.index = pd.Index(queries.names, name="query")
             table.attrs = {"method": stage1.label(method), "quantity": name_quantity(stage1, method)}
         return table

@@ -27,7 +27,7 @@ from decentralized.labels.checked_run import CheckedRun
 from decentralized.labels.label_noise import Judgement
 from decentralized.labels.refit.checked_correction import weigh_without_pairs
 from decentralized.labels.sample_record import Rule
-from decentralized.scoring.kfac_scores import batch_folds, batch_samples, score_model, weigh_samples
+from decentralized.scoring.kfac_scores import batch_folds, batch_training, score_model, weigh_samples
 from decentralized.scoring.score_cache import draw_harm_folds
 from decentralized.storage.tensor_files import load_tensor
 from decentralized.utils.errors import UsageError
@@ -94,7 +94,7 @@ def measure_influences(run: CheckedRun) -> np.ndarray:
     models_RD = run.read_final_models()
 
     def compute_influences() -> Tensor:
-        train = batch_samples(job.samples, job.train_ids)
+        train = batch_training(job)
         folds = batch_folds(job.samples, draw_harm_folds(job.val_ids, job.config.seed))
         weights = weigh_samples(job, run.shards)
         total = len(models_RD) * kfac.count_ticks(len(job.train_ids))

@@ -28,12 +28,23 @@ FURTHER_CHECKS = 200  # the least certain samples
 
 def write_user_files(record: SampleRecord) -> list[str]:
     """Write both files, and return lines that name them."""
-    job, folder = record.run.job, record.run.folder
+    data = read_user_data(record)
+    path = write_sparing_edits(RunFolder(record.run.folder).cleaned_path, encode_table(tabulate_cleaned(data, record)))
+    return [f"cleaned data: {path}", *write_next_checks(data, record)]
+
+
+def read_user_data(record: SampleRecord) -> UserData:
+    """Return the rows of a record as the user gave them."""
+    job = record.run.job
     given = {i: change.given_label for i, change in record.changes.items() if change.given_label is not None}
-    data = UserData(job, {job.dataset.sources[i]: job.dataset.task.names[label] for i, label in given.items()})
-    path = write_sparing_edits(RunFolder(folder).cleaned_path, encode_table(tabulate_cleaned(data, record)))
+    return UserData(job, {job.dataset.sources[i]: job.dataset.task.names[label] for i, label in given.items()})
+
+
+def write_next_checks(data: UserData, record: SampleRecord) -> list[str]:
+    """Write to_check.csv if samples are left to check, and return a line that names it."""
+    job, folder = record.run.job, record.run.folder
     rows = tabulate_sheet(data, record)
-    lines = [f"cleaned data: {path}"]
+    lines = []
     if count := sum(not row[1] and row[0] not in data.left_out for row in rows[1:]):
         path = write_sheet(RunFolder(folder).sheet_path, rows)
         samples = f"{count:,} random samples"

@@ -21,26 +21,29 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from decentralized.attribution.cascade import count_ticks, differentiate_run, warn_of_chaos
+from decentralized.attribution.cascade import check_possible, count_ticks, differentiate_run
 from decentralized.attribution.trajectory import Step, StepAdjoint, Trajectory
 from decentralized.peers.exchange.masked_rounds import MaskedFleet, MaskedPeerFleet
 from decentralized.peers.exchange.masks import TENSORS
 from decentralized.peers.exchange.peer_fleet import PeerFleet
-from decentralized.peers.exchange.pools import Pool
+from decentralized.peers.exchange.pools import Pool, TeamRefusal
 from decentralized.peers.exchange.post import SCORE
 from decentralized.peers.learning.own_rounds import count_rounds
 from decentralized.peers.learning.team_job import TeamJob
 from decentralized.peers.learning.team_ridge import add_sums, differentiate_together
+from decentralized.peers.upgrade import is_older_team
 from decentralized.scoring.recorded_run import RecordedRun
 from decentralized.storage.tensor_files import Unfinished
 from decentralized.training.protocols import load_protocol
-from decentralized.utils.errors import UsageError
+from decentralized.utils.errors import UsageError, WrongScores
 from decentralized.utils.process.progress import Progress, bar, ignored
 from decentralized.workers.derivatives import Derivatives
 from decentralized.workers.worker_vision import Fleet
 
 WHOLE_BITS = 24  # of a scaled gradient: the words have 31 before the point, and 64 owners take 6 of them
 ADJOINT_BITS = 10  # of the gradient from which masked adjoints start; they may grow on their way back
+NO_SCORES = "no scores are written"
+USE_IF = "a classifier can use 'prune' with its default method, IF."
 
 
 class JournalRun(RecordedRun):
@@ -132,6 +135,8 @@ def score_own_samples(
         pool.enter(SCORE, 1)
     else:
         trajectory = open_trajectory(job, fleet, stage)
+        if not is_older_team(pool.team_format):  # its owners do not send this count
+            check_second_derivatives(trajectory, fleet.rows_RD, pool)
         is_masked = isinstance(fleet, MaskedFleet | MaskedPeerFleet)  # words would round small adjoints to zero
         scale = math.ldexp(1.0, ADJOINT_BITS - norm_exponent) if is_masked else 1.0
         with bar(count_ticks(trajectory), "scoring with cascade", "step", job.config.quiet) as ticks:
@@ -141,8 +146,23 @@ def score_own_samples(
     if not bool(scores_n.isfinite().all()):
         raise UsageError("the scores are not finite: make a team file with a lower --lr.")
     squares = [scores_n[share.train_ids].square().sum()[None].clamp(max=1e40).numpy() for share in job.shares]
-    warn_of_chaos(float(pool.add(squares)[0]) ** 0.5, value, has_steps)
+    try:
+        check_possible(float(pool.add(squares)[0]) ** 0.5, value, has_steps)
+    except WrongScores as error:
+        raise TeamRefusal(f"{error.describe_remedy(NO_SCORES)}: {USE_IF}") from error
     return scores_n
+
+
+def check_second_derivatives(trajectory: Trajectory, rows_HD: Tensor, pool: Pool) -> None:
+    """Raise TeamRefusal at all owners if one finds them wrong. A first step back tests them, on a few own samples."""
+    rho_HP, statistics_HS = torch.zeros_like(rows_HD).tensor_split([trajectory.P], 1)
+    is_wrong = False
+    try:
+        trajectory.step_adjoint(trajectory.num_steps - 1, rows_HD, rho_HP, statistics_HS)
+    except WrongScores:
+        is_wrong = True
+    if pool.count([[int(is_wrong)] for _ in pool.here])[0]:
+        raise TeamRefusal(f"{NO_SCORES}, because the second derivatives of this network are wrong: {USE_IF}")
 
 
 def differentiate_objective(

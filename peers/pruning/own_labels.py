@@ -11,15 +11,18 @@ import numpy as np
 from decentralized.labels.earlier_corrections import tabulate_for_review
 from decentralized.labels.label_results import write_results
 from decentralized.labels.refit.picked_checks import has_picked_checks
-from decentralized.labels.returned.given_back import write_user_files
+from decentralized.labels.returned.cleaned_table import tabulate_cleaned
+from decentralized.labels.returned.given_back import read_user_data, write_next_checks
 from decentralized.labels.sample_record import SampleRecord
 from decentralized.peers.pruning.own_choice import Correction, Removal, Selection
 from decentralized.pruning.jobs.cleaned_run import select_samples, suggest_labels
-from decentralized.storage.cleaned_files import find_unedited
+from decentralized.storage.cleaned_files import write_sparing_edits
 from decentralized.storage.folder_reader import RunFolder
-from decentralized.utils.files import replaced
+from decentralized.utils.files import replace_file, replaced
+from decentralized.visualization.spreadsheet import encode_table
 
 PICTURE = RunFolder.label_check_path.name.replace(".json", ".png")
+PRUNED, UNPRUNED = ".cleaned.pruned", ".cleaned.unpruned"
 
 
 def clean_own_labels(action: str, check: SampleRecord) -> Selection:
@@ -42,18 +45,28 @@ def follow_check(action: str, check: SampleRecord) -> Selection:
 
 
 def publish_own_check(check: SampleRecord, selection: Selection, folder: Path) -> list[str]:
-    """Write a check into the run's folder, whose files follow the last one. The pruning's ``folder`` keeps copies of
-    the cleaned data and of the picture. Return what the check has found."""
+    """Write a check into the run's folder, whose files follow the last one. The pruning's ``folder`` keeps a copy of
+    the picture, and the cleaned data until the verdict. Return what the check has found."""
     run, has_plots = RunFolder(check.run.folder), check.run.job.config.plots
-    if selection.removed:
-        check = replace(check, removals={removal.id: removal.reason for removal in selection.removed})
     lines = write_results(check, tabulate_for_review(check), has_plots, has_review=True)["lines"]
-    write_user_files(check)
-    copies = {find_unedited(run.cleaned_path): RunFolder(folder).cleaned_path}
+    data = read_user_data(check)
+    write_next_checks(data, check)
+
+    # A command that was interrupted has no check at the verdict. So both outcomes wait on the disk.
+    removals = {removal.id: removal.reason for removal in selection.removed}
+    for name, record in (PRUNED, replace(check, removals=removals or None)), (UNPRUNED, check):
+        with replaced(folder / name) as draft:
+            draft.write_bytes(encode_table(tabulate_cleaned(data, record)))
     if has_plots and (run.path / PICTURE).is_file():
-        copies[run.path / PICTURE] = folder / PICTURE
-    folder.mkdir(exist_ok=True)
-    for original, copy in copies.items():
-        with replaced(copy) as draft:
-            shutil.copyfile(original, draft)
+        with replaced(folder / PICTURE) as draft:
+            shutil.copyfile(run.path / PICTURE, draft)
     return lines
+
+
+def publish_cleaned(run: RunFolder, folder: Path, has_fallen_back: bool) -> None:
+    """Write cleaned.csv into both folders, if one waits. It marks removals only if the team's model lacks these."""
+    chosen, other = (UNPRUNED, PRUNED) if has_fallen_back else (PRUNED, UNPRUNED)
+    if (folder / chosen).is_file():
+        write_sparing_edits(run.cleaned_path, (folder / chosen).read_bytes())
+        (folder / other).unlink(missing_ok=True)
+        replace_file(folder / chosen, RunFolder(folder).cleaned_path)

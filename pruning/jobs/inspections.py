@@ -62,7 +62,7 @@ def inspect_stage1(stage1: Stage1) -> dict[str, Any]:
         if config.plots:
             from decentralized.visualization.plots.explanations import plot_explanations
 
-            doubt = reliability.find_doubt(stage1, reliability.find_explainer(stage1))
+            doubt = reliability.find_doubt(stage1, stage1.config.explains_by or record["method"])
             plot_explanations(record, *queries.prepare_plot(stage1.job), stage1.folder / "explain.png", doubt)
     return results
 
