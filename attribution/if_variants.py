@@ -12,7 +12,7 @@ One logit for two classes is binary cross-entropy.
 positive curvature.
 
 **Weights.** With ``--worker_weights samples``, workers minimize the mean loss of all samples. So 1/n is the whole
-weight of a sample, and its score needs no further factor.
+weight of a sample. Where workers count alike, only the scores get a further factor, and G does not.
 
 **pyDVL's Fisher matrix,** which the default follows, has no random draws. Its z z' is the usual diag(p) - p p' plus
 cross terms, and vanishes where p is uniform or certain. On softmax regression its scores rank as well as those of the
@@ -33,6 +33,7 @@ from typing import Any
 import torch
 from torch import Tensor, nn
 
+from decentralized.attribution.lazy_rows import BATCH_SIZE, LazyRows, split_rows
 from decentralized.attribution.method import weigh_workers
 from decentralized.attribution.trajectory import LastLayer, Trajectory
 from decentralized.utils.errors import UsageError
@@ -103,7 +104,7 @@ def select_one_logit(layer: LastLayer) -> LastLayer:
     else:
         curvatures_n1 = layer.train_curvatures[:, 1:]
     return dataclasses.replace(
-        layer, train_curvatures=curvatures_n1, train_residuals=layer.train_residuals[:, 1:],
+        layer, train_curvatures=curvatures_n1, train_residuals=layer.train_residuals[:][:, 1:],
         val_residuals=layer.val_residuals[:, 1:],
     )  # fmt: skip
 
@@ -119,7 +120,7 @@ def score_with_gauss_newton(layer: LastLayer, regularization: float | None = Non
     )
     V_CA = layer.val_residuals.double().T @ val_vA / len(val_vA)
     solved_CA = fit_gauss_newton(layer, regularization)(V_CA)
-    return (layer.train_residuals.double() * (train_nA @ solved_CA.T)).sum(1) / len(train_nA)
+    return (layer.train_residuals[:].double() * (train_nA @ solved_CA.T)).sum(1) / len(train_nA)
 
 
 @torch.no_grad()
@@ -145,19 +146,19 @@ def fit_gauss_newton(layer: LastLayer, regularization: float | None = None) -> C
 
 @torch.no_grad()
 def compute_gradient_ratio(
-    head: nn.Linear, features_nF: Tensor, residuals_nC: Tensor, weight_decay: float = 0.0
+    head: nn.Linear, features_nF: Tensor, residuals_nC: Tensor | LazyRows, weight_decay: float = 0.0
 ) -> float:
     """Return how far the layer is from its optimum: the norm of the gradient of the training objective, over the root
     mean square of the samples' own. It is 0 at an optimum, where these cancel, and 1 where all are equal."""
-    features_nF, residuals_nC = features_nF.double(), residuals_nC.double()
-    layer, sizes_n = [head.weight], (features_nF**2).sum(1)
-    mean = [residuals_nC.T @ features_nF / len(features_nF)]
-    if head.bias is not None:
-        layer, sizes_n = [*layer, head.bias], sizes_n + 1
-        mean.append(residuals_nC.mean(0))
-    gradient = torch.cat([(g + weight_decay * w.double()).flatten() for g, w in zip(mean, layer, strict=True)])
-    typical = ((residuals_nC**2).sum(1) * sizes_n).mean().sqrt()
-    return torch.where(typical > 0, gradient.norm() / typical, 0.0).item()  # 0: every sample fits
+    parameters = [head.weight] if head.bias is None else [head.weight, head.bias[:, None]]
+    gradient_CA = weight_decay * torch.cat(parameters, 1).double()
+    n, mean_square = len(features_nF), gradient_CA.new_zeros(())
+    for features_BF, residuals_BC in zip(features_nF.split(BATCH_SIZE), split_rows(residuals_nC), strict=True):
+        inputs_BA = nn.functional.pad(features_BF.double(), (0, len(parameters) - 1), value=1.0)
+        gradient_CA += residuals_BC.double().T @ inputs_BA / n
+        mean_square += (residuals_BC.double().square().sum(1) * inputs_BA.square().sum(1)).sum() / n
+    typical = mean_square.sqrt()
+    return torch.where(typical > 0, gradient_CA.norm() / typical, 0.0).item()  # 0: every sample fits
 
 
 # ---- --if_backend pydvl ---------------------------------------------------------------------------------------------
@@ -184,7 +185,7 @@ def score_with_pydvl(layer: LastLayer, damping: float) -> Tensor:
     batch_size = min(1024, max(1, PYDVL_FLOATS // layer.head.weight.numel()))
     is_weighted = layer.train_weights is not None and bool((layer.train_weights != 1).any())
     if layer.has_own_loss or layer.train_curvatures is not None or is_weighted:
-        raise UsageError("--if_backend pydvl supports only cross-entropy without class weights: remove the flag.")
+        raise UsageError("--if_backend pydvl knows only the plain cross-entropy: remove the flag.")
     train, val = (
         list(zip(features_nF.detach().double().split(batch_size), labels_n.long().split(batch_size), strict=True))
         for features_nF, labels_n in (

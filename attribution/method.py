@@ -65,6 +65,7 @@ class Options:
     own: tuple[str, ...] = ()  # words NAME=VALUE, of which a user's method gets those that it declares
     kfac_checkpoints: int = 1
     is_centred: bool = False  # DICE and Delete; otherwise they follow their papers
+    is_weighted: bool = False  # IF allows for the sizes of the shards
 
 
 class Memory(NamedTuple):

@@ -17,6 +17,7 @@ from typing import Any, Protocol, runtime_checkable
 from scipy import sparse
 from torch import Tensor, nn
 
+from decentralized.attribution.lazy_rows import LazyRows
 from decentralized.communication.linear_round import Coefficient, LinearRound
 from decentralized.storage.tensor_files import Unfinished
 from decentralized.utils.process.progress import Progress, ignored
@@ -99,7 +100,7 @@ class LastLayer:
     val_features: Tensor
     val_targets: Tensor
     train_curvatures: Tensor | None
-    train_residuals: Tensor
+    train_residuals: Tensor | LazyRows
     val_residuals: Tensor
     train_weights: Tensor | None = None
     val_weights: Tensor | None = None

@@ -54,6 +54,11 @@ class WorkerVerdict(NamedTuple):
     high_N: np.ndarray
     is_harmful_N: np.ndarray
 
+    def weigh(self, weights_N: np.ndarray) -> WorkerVerdict:
+        """Return the scores for samples of these weights. A weight says how much data count, not whether they harm."""
+        score_N, low_N, high_N = (values_N * weights_N for values_N in self[:3])
+        return WorkerVerdict(score_N, low_N, high_N, self.is_harmful_N)
+
 
 def find_judged_classes(judging_C: np.ndarray, all_C: np.ndarray) -> np.ndarray:
     """Return which classes [C] of a worker count, from the counts of the validation samples that judge it, and of all.
@@ -61,10 +66,10 @@ def find_judged_classes(judging_C: np.ndarray, all_C: np.ndarray) -> np.ndarray:
     return (judging_C > 0) & (judging_C * all_C.sum() >= SMALLEST_SHARE * all_C * judging_C.sum())
 
 
-def sum_influences(by_sample_m: np.ndarray, by_fold_G: np.ndarray, residuals_mC: np.ndarray) -> WorkerSums:
+def sum_influences(by_sample_m: np.ndarray, by_fold_G: np.ndarray, misfits_m: np.ndarray) -> WorkerSums:
     """Return a worker's sums. The first two arrays add up to its score: over its samples, and over the folds."""
     variance = sum(len(parts) * parts.var(ddof=1) for parts in (by_sample_m, by_fold_G) if len(parts) > 1)
-    return WorkerSums(float(by_sample_m.sum()), float(variance), float(np.abs(residuals_mC).sum()))
+    return WorkerSums(float(by_sample_m.sum()), float(variance), float(misfits_m.sum()))
 
 
 def judge_workers(sums: Sequence[WorkerSums], sizes: Sequence[int], G: int | np.ndarray) -> WorkerVerdict:

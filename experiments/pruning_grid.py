@@ -106,7 +106,7 @@ def share_formula(cells: Sequence[Cell], prunings: Prunings) -> list[Cell]:
     """Give DICE and Delete their published formulas in all cells, if the training of some is too short for others."""
     with contextlib.suppress(UsageError), refuse_without_memory():  # a cell reports its faults in its turn
         if len({prunings.has_centred_scores(cell.config) for cell in cells}) > 1:
-            say_once("some trainings are short, so DICE and Delete use their published formulas in all of them")
+            say_once("some trainings are short, so all methods use their published formulas in all of them")
             configs = [dataclasses.replace(cell.config, score_formula="published") for cell in cells]
             return [dataclasses.replace(cell, config=config) for cell, config in zip(cells, configs, strict=True)]
     return list(cells)

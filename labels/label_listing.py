@@ -24,7 +24,13 @@ from decentralized.labels.misfiled_batches import Batch
 from decentralized.labels.refit.checked_judgement import FEWEST_TO_REFIT, can_refit, find_checked, find_spared
 from decentralized.labels.sample_record import PARTS, TEST, VAL, Rule, SampleRecord, WrongCounts
 from decentralized.storage.formats import FORMAT
-from decentralized.storage.pruning_sentences import USE_PICKED, describe_judge, format_share, spell_method
+from decentralized.storage.pruning_sentences import (
+    OTHER_NAMES_OF_IF,
+    USE_PICKED,
+    describe_judge,
+    format_share,
+    spell_method,
+)
 from decentralized.training.core.prepared_job import Job
 from decentralized.utils.registry import AUTO, Share
 from decentralized.utils.statistics import measure_detection
@@ -204,7 +210,7 @@ def describe_wrong_count(record: SampleRecord) -> str:
 
 def finds_harm_itself(method: str) -> bool:
     """Return whether a method decides how many samples harm. For all others, IF does."""
-    return method == "if" or has_own_test(method)
+    return method in ("if", *OTHER_NAMES_OF_IF) or has_own_test(method)
 
 
 def describe_harmful_count(record: SampleRecord, method: str) -> str:

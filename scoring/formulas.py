@@ -15,7 +15,7 @@ import math
 import warnings
 from collections.abc import Sequence
 
-from decentralized.storage.pruning_sentences import spell_method
+from decentralized.storage.pruning_sentences import OTHER_NAMES_OF_IF, spell_method
 from decentralized.training.core.data_split import load_data, resolve_workers, split_ids
 from decentralized.utils.config.algorithm_flags import IN_STEPS
 from decentralized.utils.config.pruning_flags import WITH_TWO_FORMULAS, PruningConfig
@@ -83,6 +83,8 @@ def name_formula(config: PruningConfig, method: str) -> str:
 
 def strip_formula(label: str) -> str:
     """Return the method that :func:`name_formula` has given this name. Other names stay."""
+    if label in OTHER_NAMES_OF_IF:
+        return "if"
     method, _, formula = label.rpartition("_")
     return method if has_two_formulas(method) and formula in ("centred", "published") else label
 

@@ -21,13 +21,13 @@ from decentralized.data.core.batches import Samples
 from decentralized.data.tasks.language import Language
 from decentralized.scoring.averaged_models import read_models, space_rounds
 from decentralized.scoring.recorded_run import RecordedRun
+from decentralized.scoring.shard_weights import are_workers_alike
 from decentralized.training.core.free_memory import limit_to_device
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.protocols import load_protocol
 from decentralized.utils.process.devices import send
 from decentralized.utils.process.progress import Progress, ignored
 from decentralized.utils.random import derive_seed
-from decentralized.utils.registry import SERVERLESS, SERVERS, find_built_in
 
 
 def score_validation(run: RecordedRun, options: Options, progress: Progress) -> Tensor:
@@ -87,16 +87,11 @@ def score_model(
 
 
 def weigh_samples(job: Job, shards: Sequence[Tensor]) -> Tensor:
-    """Return the weight [n] of the samples of these shards in the loss that the algorithm minimizes; 0 for others.
-
-    A worker averages over its shard. So where workers count alike, a sample of a small shard counts more."""
-    protocol = find_built_in(job.config.protocol)
-    are_workers_alike = protocol in (*SERVERLESS, None) or (
-        protocol in SERVERS and job.config.server_weights == "equal"
-    )
+    """Return the weight [n] of the samples of these shards in the loss that the algorithm minimizes; 0 for others."""
+    is_averaged = are_workers_alike(job.config)
     weights_n = torch.zeros(len(job.sample_weights_n), dtype=torch.float64)
     for shard in shards:
-        weights_n[shard] = job.sample_weights_n[shard].double() / (len(shard) if are_workers_alike else 1)
+        weights_n[shard] = job.sample_weights_n[shard].double() / (len(shard) if is_averaged else 1)
     return weights_n
 
 

@@ -20,13 +20,16 @@ from decentralized.attribution.method import Options, get_limits, load_method
 from decentralized.communication.linear_round import NOT_LINEAR
 from decentralized.networks.architectures.smooth import ENLARGED, has_batch_norm
 from decentralized.scoring import formulas, own_methods
+from decentralized.scoring.shard_weights import is_weighted
 from decentralized.training.core.data_split import load_data
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.protocols import find_derivative_obstacle, has_nonlinear_lines, load_protocol
 from decentralized.utils.config.network_kinds import SMOOTH_NETWORKS, is_fine_tuning
 from decentralized.utils.config.pruning_flags import PruningConfig
+from decentralized.utils.config.skew_flags import is_used
 from decentralized.utils.errors import UsageError
 from decentralized.utils.registry import DEEP_METHOD, EXACT_METHOD, INFLUENCE, NETWORKS, is_of_user
+from decentralized.utils.wording import spell_list
 
 SMOOTH = 0.3  # below it the LDS of cascade was mostly below 0.8, above it mostly above
 KINKS = {"relu", "relu_", "leaky_relu", "leaky_relu_", "hardtanh", "hardtanh_", "max_pool2d_with_indices"}
@@ -117,6 +120,19 @@ def check_method(config: PruningConfig, method: str) -> None:
         raise UsageError(describe_missing_steps(method, config))
 
 
+def check_loss_for_pydvl(config: PruningConfig) -> None:
+    """Refuse ``--if_backend pydvl`` for a training by another loss than the plain cross-entropy."""
+    if not load_data(config).task.one_class:
+        raise UsageError("--if_backend pydvl needs one class per sample: remove the flag.")
+    remedies = [f"without --{name}" for name in ("loss", "class_weights") if getattr(config, name)]
+    if is_used(config, "logit_adjustment"):
+        remedies.append("with --logit_adjustment 0")
+    if remedies:
+        raise UsageError(
+            f"--if_backend pydvl knows only the plain cross-entropy: remove the flag, or train {spell_list(remedies)}."
+        )
+
+
 def check_explainer(method: str) -> None:
     """Refuse a method whose scores are the same for every prediction."""
     if not load_method(method).limits.is_influence:
@@ -146,7 +162,9 @@ def select_options(config: PruningConfig, method: str = "") -> Options:
     """Return the options of a configuration that are about scoring. Without a method, formulas are as published."""
     names = {field.name for field in dataclasses.fields(Options)}
     values = {name: value for name, value in vars(config).items() if name in names and value is not None}
-    return Options(**values, own=own_methods.list_own_options(config), is_centred=formulas.is_centred(config, method))
+    values["is_centred"] = formulas.is_centred(config, method)
+    values["is_weighted"] = method == "if" and is_weighted(config)
+    return Options(**values, own=own_methods.list_own_options(config))
 
 
 def doubt_flags(

@@ -15,6 +15,7 @@ from typing import Any
 
 from decentralized.attribution.method import choose_method_options
 from decentralized.scoring import formulas
+from decentralized.scoring.shard_weights import favours_small_shards, is_weighted
 from decentralized.storage.folder_reader import RunFolder
 from decentralized.storage.pruning_sentences import CLEANINGS, spell_formula
 from decentralized.storage.score_files import read_scores, strip_digest
@@ -50,8 +51,12 @@ def label_method(config: PruningConfig, method: str) -> str:
     name = name_with_options(config, method)
     if formulas.has_two_formulas(name):
         is_centred = formulas.is_centred(config, name)
-        is_taken = list_stored_formulas(config, name) == {not is_centred}
+        is_taken = list_stored_formulas(config, name, "is_centred") == {not is_centred}
         return f"{name}_{spell_formula(is_centred)}" if is_taken else name
+    if name == "if" and favours_small_shards(config) and not config.ledger:
+        under_plain_name = list_stored_formulas(config, name, "is_weighted") or {True}  # False: of an older version
+        if is_weighted(config) not in under_plain_name:
+            return "if_weighted" if is_weighted(config) else "if_published"
     baseline = name.removesuffix("_own")
     if baseline not in BASELINES:
         return name
@@ -65,13 +70,13 @@ def label_method(config: PruningConfig, method: str) -> str:
     return f"{baseline}_built_in" if is_built_in else f"{baseline}_own"
 
 
-def list_stored_formulas(config: PruningConfig, method: str) -> set[bool]:
-    """Return whether the scores under a method's plain name are centred. An older version may have stored both."""
+def list_stored_formulas(config: PruningConfig, method: str, option: str) -> set[bool]:
+    """Return whether the scores under a method's plain name have an option. An older version may have stored both."""
     stored = set()
     for path in RunFolder(find_pruning_folder(config)).list_scores():
         if strip_digest(path.stem) == method:
             with contextlib.suppress(UsageError):  # damaged ones are reported where they are read
-                stored.add(bool(read_scores(path)["settings"].get("options", {}).get("is_centred")))
+                stored.add(bool(read_scores(path)["settings"].get("options", {}).get(option)))
     return stored
 
 

@@ -60,7 +60,7 @@ def score_predictions(stage1: Stage1, method: str, queries: Queries) -> Tensor:
     """Return the scores [Q, n] of a method for each query, float64. Samples outside the training get 0."""
     run, config, scorer = stage1.run, stage1.config, load_method(method)
     check_method(config, method)
-    options = dataclasses.replace(select_options(config), target=name_model(stage1))
+    options = dataclasses.replace(select_options(config, method), target=name_model(stage1), is_centred=False)
     takes_several = scorer.is_batched or scorer.score_each is not None
     parts = queries.ids_Q.split(count_queries_at_once(stage1, scorer) if takes_several else 1)
     score = scorer.score_each or scorer.score

@@ -279,7 +279,7 @@ def list_score_settings(stage1: ScoredRun, method: str) -> dict[str, Any]:
     options, defaults, reader = select_options(stage1.config, method), Options(), load_method(method)
     if is_of_user(INFLUENCE, method):  # it may read any; its own are part of its name
         read = {name: value for name, value in vars(options).items() if name != "own"}
-        for name in ("kfac_checkpoints", "is_centred"):  # older scores lack them
+        for name in ("kfac_checkpoints", "is_centred", "is_weighted"):  # older scores lack them
             if read[name] == getattr(defaults, name):
                 del read[name]
     else:

@@ -31,6 +31,7 @@ from decentralized.scoring.method_limits import (
     check_derivative,
     check_explainer,
     check_lines,
+    check_loss_for_pydvl,
     describe_missing_steps,
     find_scoring_obstacle,
     list_named_methods,
@@ -364,6 +365,7 @@ def check_scorable(config: PruningConfig) -> None:
         raise UsageError(f"--distill needs one class per sample, but the task is {task.kind}: remove the flag.")
     check_selection(config)
     if config.if_backend == "pydvl" and IF.counts(config):
+        check_loss_for_pydvl(config)
         load_ekfac()
     if config.edges and not load_protocol(config).has_edges:
         raise UsageError(

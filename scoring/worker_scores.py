@@ -3,8 +3,8 @@
 A worker enters through the sum of its samples' gradients. So each validation sample can be a fold of its own, and all
 of it costs about as much as the IF scores.
 
-Legend: N workers, m training samples, k of one worker, v validation samples, j of them that judge that worker,
-A inputs of the last layer with its bias, C outputs.
+Legend: N workers, m training samples, k of one worker, B of a batch, v validation samples, j of them that judge that
+worker, A inputs of the last layer with its bias, C outputs.
 """
 
 from __future__ import annotations
@@ -16,6 +16,7 @@ import torch
 from torch import Tensor, nn
 
 from decentralized.attribution import if_variants
+from decentralized.attribution.lazy_rows import BATCH_SIZE
 from decentralized.attribution.trajectory import LastLayer
 from decentralized.attribution.worker_harm import (
     WorkerSums,
@@ -26,6 +27,7 @@ from decentralized.attribution.worker_harm import (
 )
 from decentralized.networks import head
 from decentralized.scoring.held_out_rows import find_judges, has_owned_validation
+from decentralized.scoring.shard_weights import weigh_shards
 from decentralized.scoring.stage1 import Stage1
 from decentralized.storage.worker_sentences import GUESSING
 from decentralized.training.core.prepared_job import Job
@@ -55,7 +57,9 @@ def judge_run(stage1: Stage1) -> WorkerVerdict:
             f"it needs {FEWEST_VALIDATION_SAMPLES} validation samples outside any one owner, and there are "
             f"{judges_N.min()}; raise --val_fraction"
         )
-    return judge_workers(sum_by_worker(stage1, "consensus"), stage1.run.shard_sizes_N.tolist(), G=judges_N)
+    sizes = stage1.run.shard_sizes_N.tolist()
+    verdict = judge_workers(sum_by_worker(stage1, "consensus"), sizes, G=judges_N)
+    return verdict.weigh(weigh_shards(stage1.config, sizes))
 
 
 def score_by_receiver(stage1: Stage1) -> np.ndarray:
@@ -67,7 +71,7 @@ def score_by_receiver(stage1: Stage1) -> np.ndarray:
             columns.append([sums.score for sums in sum_by_worker(stage1, f"worker:{k}")])
             stage1.run.layer_fits.clear()
             ticks.update(1)
-    return np.array(columns).T
+    return np.array(columns).T * weigh_shards(stage1.config, stage1.run.shard_sizes_N.tolist())[:, None]
 
 
 def check_scorable(stage1: Stage1) -> None:
@@ -93,29 +97,40 @@ def sum_by_worker(stage1: Stage1, target: str) -> list[WorkerSums]:
     if layer.train_features.dim() != 2 or layer.train_residuals.shape != (len(job.train_ids), layer.head.out_features):
         raise UsageError("the last linear layer does not give the outputs of the network")
     solve = load_solver(layer)
-    inputs_mA, inputs_vA = (add_bias(layer, features) for features in (layer.train_features, layer.val_features))
-    residuals_mC = layer.train_residuals.double() * find_counted(job).to(inputs_mA)[:, None] / len(inputs_mA)
+    m, device = len(job.train_ids), layer.val_features.device
+    inputs_vA = add_bias(layer, layer.val_features)
     residuals_vC = layer.val_residuals.double() / len(inputs_vA)
-
-    scores_m = (inputs_mA @ solve(residuals_vC.T @ inputs_vA).T * residuals_mC).sum(1)
-    if not scores_m.isfinite().all():
-        raise UsageError(if_variants.NOT_FINITE)
-    worker_m = stage1.run.worker_of_n[job.train_ids].to(inputs_mA.device)
+    common_CA = solve(residuals_vC.T @ inputs_vA)
+    weights_m = find_counted(job).to(inputs_vA) / m
+    worker_m = stage1.run.worker_of_n[job.train_ids].to(device)
     sums = []
     for worker, shard in enumerate(job.shards):
-        is_own_m = worker_m == worker
-        inputs_kA, residuals_kC = inputs_mA[is_own_m], residuals_mC[is_own_m]
-        inputs_jA, residuals_jC, scores_k = inputs_vA, residuals_vC, scores_m[is_own_m]
+        # 1. The validation samples that judge this worker.
+        inputs_jA, residuals_jC, direction_CA = inputs_vA, residuals_vC, common_CA
         if has_owned_validation(job):
-            is_judge_v = find_judges(job, shard).to(inputs_vA.device)
+            is_judge_v = find_judges(job, shard).to(device)
             inputs_jA = inputs_vA[is_judge_v]
-            residuals_jC = layer.val_residuals.double()[is_judge_v] / len(inputs_jA)
+            residuals_jC = layer.val_residuals[is_judge_v].double() / len(inputs_jA)
             if job.dataset.task.kind == "regression" and len(inputs_jA):
                 residuals_jC = clip_residuals(residuals_jC)
-            scores_k = (inputs_kA @ solve(residuals_jC.T @ inputs_jA).T * residuals_kC).sum(1)
-        direction_CA = solve(residuals_kC.T @ inputs_kA)
-        parts_j = (inputs_jA @ direction_CA.T * residuals_jC).sum(1)
-        sums.append(sum_influences(scores_k.cpu().numpy(), parts_j.cpu().numpy(), residuals_kC.cpu().numpy()))
+            direction_CA = solve(residuals_jC.T @ inputs_jA)
+
+        # 2. The scores of its own samples, and the sum of their gradients.
+        gradient_CA = torch.zeros_like(direction_CA)
+        scores, misfits = [], []
+        for rows_B in (worker_m == worker).nonzero()[:, 0].split(BATCH_SIZE):
+            inputs_BA = add_bias(layer, layer.train_features[rows_B])
+            residuals_BC = layer.train_residuals[rows_B].double() * weights_m[rows_B, None]
+            gradient_CA.addmm_(residuals_BC.T, inputs_BA)
+            scores.append((residuals_BC @ direction_CA * inputs_BA).sum(1))
+            misfits.append(residuals_BC.abs().sum(1))
+        scores_k, misfits_k = torch.cat(scores), torch.cat(misfits)
+        if not scores_k.isfinite().all():
+            raise UsageError(if_variants.NOT_FINITE)
+
+        # 3. The same score, divided among the judges.
+        parts_j = (residuals_jC @ solve(gradient_CA) * inputs_jA).sum(1)
+        sums.append(sum_influences(scores_k.cpu().numpy(), parts_j.cpu().numpy(), misfits_k.cpu().numpy()))
     return sums
 
 

@@ -40,6 +40,7 @@ MEANING_OF_REFIT = (
 )
 MOST_LOSERS = 2  # classes, and workers, that a verdict names
 MOST_MISSED = 5  # classes that it names as never right
+OTHER_NAMES_OF_IF = {"if_published": "published IF", "if_weighted": "weighted IF"}  # if both formulas score a run
 SHORT_METHODS = {
     "dice": "DICE",
     "delete": "Delete",
@@ -48,6 +49,7 @@ SHORT_METHODS = {
     "dice_published": "published DICE",
     "delete_published": "published Delete",
     "if": "IF",
+    **OTHER_NAMES_OF_IF,
     "el2n": "EL2N",
     "random_scores": "random scores",
     "noprune": "unchanged data",

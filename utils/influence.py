@@ -43,6 +43,7 @@ from decentralized.attribution.adjoint import (
     multiply_by_applied_weights,
 )
 from decentralized.attribution.if_variants import ConvergenceWarning
+from decentralized.attribution.lazy_rows import LazyRows, split_rows
 from decentralized.attribution.method import (
     Limits,
     Memory,
@@ -69,8 +70,11 @@ from decentralized.utils.process.progress import Progress
 #     V = mean over validation of (Q_g' r)(Q_a' a)'
 #     score_i = (1/n) (Q_g' r_i)' [V / (d + delta)] (Q_a' a_i)
 #
-# That takes O(n + v) work, in float64 because the inverse magnifies rounding. With the objective "loss", the numbers
-# equal those of pyDVL's EkfacInfluence with update_diagonal=True and hessian_regularization=delta.
+# Where workers count alike (--worker_weights equal), a sample has the weight 1/(N n_j) in the training. That takes the
+# place of 1/n, except with --score_formula published.
+#
+# All this takes O(n + v) work, in float64 because the inverse magnifies rounding. With the objective "loss", the
+# numbers equal those of pyDVL's EkfacInfluence with update_diagonal=True and hessian_regularization=delta.
 # attribution/if_variants.py has other losses than cross-entropy, and the call of pyDVL itself.
 
 
@@ -92,7 +96,10 @@ def score_by_last_layer(trajectory: Trajectory, options: Options, progress: Prog
     is_held_n = trajectory.worker_of_n.cpu() >= 0
     scores_n = torch.zeros(len(is_held_n), dtype=torch.float64)
     scores_n[is_held_n] = found_n.cpu()
-    scores_n *= trajectory.sample_weights_n > 0
+    if options.is_weighted:
+        scores_n *= weigh_samples(trajectory, len(found_n) / trajectory.num_workers)
+    else:
+        scores_n *= trajectory.sample_weights_n > 0
     if doubt := if_variants.doubt_convergence(layer, trajectory.weight_decay):
         warnings.warn(
             f"scores of 'if' may be unreliable: {doubt}. To rank single samples, train longer, average more often, or "
@@ -107,7 +114,7 @@ def score_by_last_layer(trajectory: Trajectory, options: Options, progress: Prog
 IF = Method(
     score_by_last_layer,
     reads=("target",),
-    reads_newer=("if_backend", "objective"),
+    reads_newer=("if_backend", "objective", "is_weighted"),
     needs_steps=True,
     title="influence function (if)",
     limits=Limits(needs_derivative=False, needs_converged_layer=True),
@@ -126,7 +133,7 @@ def score_with_ekfac(
     batch_size: int = 1024,
     train_weights_n: Tensor | None = None,
     val_weights_v: Tensor | None = None,
-    residuals: tuple[Tensor, Tensor] | None = None,
+    residuals: tuple[Tensor | LazyRows, Tensor] | None = None,
     get_curvature: Callable[[], Curvature] | None = None,
 ) -> Tensor:
     """Return the influence of each training sample on the mean validation cross-entropy: [n], float64.
@@ -156,7 +163,7 @@ def score_with_ekfac(
     def read_gradients(part: int) -> Iterator[tuple[Tensor, Tensor]]:
         """Yield a [B, A] and the weighted r [B, C] of the training (0) or the validation samples (1)."""
         features, labels = parts[part]
-        own = None if residuals is None else iter(residuals[part].split(batch_size))
+        own = None if residuals is None else split_rows(residuals[part], batch_size)
         batches = read_batches(layer_CA, features, (weights_n, weights_v)[part], batch_size)
         for (a_BA, p_BC, w_B1), labels_B in zip(batches, labels.split(batch_size), strict=True):
             classes_B1 = labels_B.to(layer_CA.device, torch.int64)[:, None]

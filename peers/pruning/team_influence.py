@@ -1,7 +1,7 @@
 """IF (utils/influence.py) and the test of harm (attribution/harm.py) for one owner's samples, from masked sums.
 
-Legend: m training samples and v validation samples of this owner, G folds, F features, A = F + 1 with a bias,
-C classes, D floats of a row, R draws of signs.
+Legend: m training samples and v validation samples of this owner, N owners, G folds, F features,
+A = F + 1 with a bias, C classes, D floats of a row, R draws of signs.
 """
 
 from __future__ import annotations
@@ -21,6 +21,7 @@ from decentralized.peers.learning.team_scores import choose_scale
 from decentralized.peers.pruning.validation_folds import Validation, deal_own_samples
 from decentralized.pruning.rules.influential import measure_sizes
 from decentralized.scoring.recorded_run import RecordedRun
+from decentralized.scoring.shard_weights import weigh_shards
 from decentralized.utils import influence
 from decentralized.utils.errors import UsageError
 
@@ -37,6 +38,7 @@ class TeamInfluence(harm.Team):
         self.team_size = int(job.whole_N.sum())
         self.v = validation.sizes_N[pool.post.me]  # all validation samples of this owner, or none
         self.seed = job.config.seed
+        self.weights_N = weigh_shards(job.config, job.whole_N.tolist())
         self.has_found_harm = False
         self.sizes_m: np.ndarray | None = None  # of the influences on the folds, once the test is made
         self._curvature: influence.Curvature | None = None
@@ -50,6 +52,7 @@ class TeamInfluence(harm.Team):
         self.layer_CA = harm.complete_layer(influence.join_parameters(self.layer.head))
         if len(self.layer_CA) != self.task.num_outputs or self.layer.train_features.shape[:-1] != job.train_ids.shape:
             raise TeamRefusal("a pruning needs a network whose last linear layer gives its outputs: change --model.")
+        self.residuals_mC = self.layer.train_residuals[:]
 
     @property
     def largest_message(self) -> int:
@@ -63,8 +66,8 @@ class TeamInfluence(harm.Team):
         inputs_vA, _ = harm.read_samples(self.layer_CA, layer.val_features[:v], layer.val_targets[:v])
         gradient_CA = self._add_tensors(layer.val_residuals[:v].T @ inputs_vA) / sum(self.validation.sizes_N)
         curvature = self.fit_curvature(self.layer_CA, inputs_mA, self.task.weights(layer.train_targets))
-        influences_m1 = harm.measure_fold_influences(curvature, [gradient_CA], inputs_mA, layer.train_residuals)
-        return influences_m1[:, 0] / self.team_size
+        influences_m1 = harm.measure_fold_influences(curvature, [gradient_CA], inputs_mA, self.residuals_mC)
+        return influences_m1[:, 0] * self.weights_N[self.pool.post.me] / self.team_size
 
     def find_harm(self, is_tested_m: np.ndarray) -> harm.Harm:
         """Return which samples harm and which help, and note whether the team's test has found anything."""
@@ -77,12 +80,12 @@ class TeamInfluence(harm.Team):
             self.layer.val_features[: self.v],
             self.layer.val_targets[: self.v],
             class_weights_C=self.task.weights(torch.arange(len(self.layer_CA), device=self.layer_CA.device)),
-            residuals_mC=self.layer.train_residuals,
+            residuals_mC=self.residuals_mC,
             is_tested_m=is_tested_m,
             team=self,
         )
         self.has_found_harm = result.is_found
-        self.sizes_m = measure_sizes(result.influences_mG)
+        self.sizes_m = measure_sizes(result.influences_mG) * self.weights_N[self.pool.post.me]
         return harm.Harm(result.is_harmful_m, result.is_helpful_m)
 
     def judge_owners(self, sizes: Sequence[int], is_tested_m: np.ndarray) -> worker_harm.WorkerVerdict:
@@ -98,11 +101,11 @@ class TeamInfluence(harm.Team):
             gradients = [total - own for total, own in zip(gradients, own_gradients, strict=True)]
             judges -= v
         curvature = self.fit_curvature(self.layer_CA, inputs_mA, self.task.weights(layer.train_targets))
-        influences_mG = harm.measure_fold_influences(curvature, gradients, inputs_mA, layer.train_residuals)
+        influences_mG = harm.measure_fold_influences(curvature, gradients, inputs_mA, self.residuals_mC)
         influences_mG *= is_tested_m[:, None] / (self.team_size * judges)
-        residuals_mC = layer.train_residuals.cpu().numpy()[is_tested_m]
-        sums = self.pool.share([worker_harm.sum_influences(influences_mG.sum(1), influences_mG.sum(0), residuals_mC)])
-        return worker_harm.judge_workers([sums[k] for k in range(len(sizes))], sizes, folds.G)
+        misfits_m = self.residuals_mC.abs().sum(1).cpu().numpy() * is_tested_m
+        sums = self.pool.share([worker_harm.sum_influences(influences_mG.sum(1), influences_mG.sum(0), misfits_m)])
+        return worker_harm.judge_workers([sums[k] for k in range(len(sizes))], sizes, folds.G).weigh(self.weights_N)
 
     # ---- the sums of the test of harm -------------------------------------------------------------------------------
 

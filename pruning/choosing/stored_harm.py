@@ -22,6 +22,7 @@ from decentralized.labels.sample_record import SampleRecord
 from decentralized.pruning.rules.influential import measure_sizes
 from decentralized.scoring.method_limits import select_options
 from decentralized.scoring.score_cache import load_fold_influences, locate_folds, must_renew
+from decentralized.scoring.shard_weights import weigh_shards
 from decentralized.scoring.stage1 import Stage1
 from decentralized.storage.pruning_sentences import UNSCORED
 from decentralized.training.protocols import load_protocol
@@ -84,7 +85,12 @@ def load_fold_statistics(stage1: Stage1, method: str) -> pd.DataFrame:
         make_test(stage1, method)
     stored = read_parts(stage1).get(f"statistics of {name}", {})
     columns = {column: stored[column] for column in ("influence", "influence_error", "size") if column in stored}
-    return pd.DataFrame(columns, index=list_weighted_samples(stage1).numpy())
+    ids_m = list_weighted_samples(stage1)
+    if name == name_if_test(stage1):  # kfac's influences have their weights already
+        weights_N = weigh_shards(stage1.config, stage1.run.shard_sizes_N.tolist())
+        weights_m = weights_N[stage1.run.worker_of_n[ids_m].numpy()]
+        columns = {column: values_m * weights_m for column, values_m in columns.items()}
+    return pd.DataFrame(columns, index=ids_m.numpy())
 
 
 def name_test(stage1: Stage1, method: str) -> str:
@@ -149,7 +155,7 @@ def examine_run(stage1: Stage1) -> HarmTest:
         layer.val_features,
         layer.val_targets,
         class_weights_C=job.samples.task.weights(torch.arange(len(layer_CA), device=layer_CA.device)),
-        residuals_mC=layer.train_residuals,
+        residuals_mC=layer.train_residuals[:],
         is_counted_m=is_counted,
         team=harm.Team(job.config.seed, harm.FOLDS_OF_WIDE_LAYER if is_wide else harm.MOST_FOLDS),
         curvature=load_curvature(layer) if layer.head.out_features > 1 else None,

@@ -14,6 +14,7 @@ from decentralized.attribution.adjoint import Adjoint, backpropagate_step
 from decentralized.attribution.dice import compute_direction, replay_states, score_worker_pairs
 from decentralized.attribution.method import Options, compute_objective, score_samples
 from decentralized.scoring.recorded_run import RecordedRun
+from decentralized.utils.errors import WrongScores
 from tests.runs import digits_job, final_objective, recorded, torch_gradient
 
 EXACT = [
@@ -89,7 +90,7 @@ def test_cascade_is_exact_with_weighted_classes(settings):
         assert -scores_n[i].item() == pytest.approx((values[0] - values[1]) / 2e-4, rel=1e-5, abs=1e-13)
 
 
-def test_cascade_warns_where_it_predicts_the_impossible(monkeypatch):
+def test_cascade_is_refused_where_it_predicts_the_impossible(monkeypatch):
     """That a loss falls by more than itself: here by a gradient far too large, as a chaotic training makes it."""
     run = recorded(digits_job(model="mlp_tiny", num_workers=4, max_train=120))
 
@@ -99,10 +100,10 @@ def test_cascade_warns_where_it_predicts_the_impossible(monkeypatch):
 
     with warnings.catch_warnings():
         warnings.simplefilter("error", UserWarning)
-        usual_n = score_samples("cascade", run)
+        score_samples("cascade", run)
     monkeypatch.setattr("decentralized.attribution.cascade.compute_objective", chaotic)
-    with pytest.warns(UserWarning, match="cascade scores are unreliable for this run"):
-        torch.testing.assert_close(score_samples("cascade", run), 1e6 * usual_n)
+    with pytest.raises(WrongScores, match="impossible"):
+        score_samples("cascade", run)
 
 
 @pytest.mark.slow

@@ -5,7 +5,7 @@ import socket
 import pandas as pd
 import pytest
 
-from decentralized.attribution.cascade import warn_of_chaos
+from decentralized.attribution.cascade import check_possible
 from decentralized.peers.__main__ import main
 from decentralized.peers.commands import shorten_texts
 from decentralized.visualization.reading.sample_scores import load_rows
@@ -45,7 +45,7 @@ def test_scores_show_the_owner_by_name_and_texts_as_written(tmp_path, capsys, ba
 
 def test_ridge_is_not_told_to_lower_its_learning_rate():
     with pytest.warns(UserWarning, match="use more training and validation samples") as warned:
-        warn_of_chaos(norm=100.0, loss=0.1, has_steps=False)
+        check_possible(norm=100.0, loss=0.1, has_steps=False)
     assert "--lr" not in str(warned[0].message)
 
 

@@ -14,8 +14,10 @@ from decentralized.attribution import kfac
 from decentralized.scoring import kfac_scores
 from decentralized.scoring.averaged_models import read_models
 from decentralized.scoring.retrain import reseed_job, run_retrainings, train_replicas
+from decentralized.scoring.score_cache import describe_loss
 from decentralized.storage.run_files import read_json
 from decentralized.storage.score_sentences import describe_audit, judge_correlation
+from decentralized.training.core.final_pass import attach_network
 from decentralized.utils.errors import UsageError
 from decentralized.utils.statistics import compute_ceiling
 from tests.runs import digits_job, recorded
@@ -105,6 +107,18 @@ def test_samples_weigh_as_in_the_loss_that_is_minimized(flags, ratio):
     job = digits_job(num_workers=2, partition="sizes", sizes=(1, 3), **flags)
     weights = kfac_scores.weigh_samples(job, job.shards)
     assert weights[job.shards[0][0]] / weights[job.shards[1][0]] == pytest.approx(ratio, rel=0.05)
+
+
+@pytest.mark.parametrize("strength", [0.0, 1.0])
+def test_gradients_are_those_of_the_loss_that_was_trained(strength):
+    job = digits_job(num_workers=3, alpha=0.1, logit_adjustment=strength)
+    run, train = recorded(job), kfac_scores.batch_training(job)
+    model_1D = run.final()[:1]
+    network = attach_network(job, model_1D[0])
+    inputs, targets = train.read(job.train_ids)
+    residuals_mC = torch.func.grad(lambda outputs: train.loss(outputs, targets).sum())(network(inputs).detach())
+    torch.testing.assert_close(residuals_mC, run.last_layer(torch.eye(3)[0]).train_residuals[:])
+    assert bool(describe_loss(job, "kfac")) == bool(strength) and not describe_loss(job, "if")
 
 
 def test_a_worker_that_trains_alone_is_explained_by_its_own_samples(tmp_path):

@@ -1,5 +1,6 @@
 """Hessian-vector products in forward mode: for every network what the double backward gives, or not used."""
 
+import contextlib
 import gc
 import warnings
 
@@ -12,6 +13,7 @@ from torch.nn.utils.parametrizations import weight_norm
 
 from decentralized.attribution.method import score_samples
 from decentralized.networks import load_model
+from decentralized.utils.errors import WrongScores
 from decentralized.utils.registry import NETWORKS
 from decentralized.workers import derivatives
 from tests.runs import digits_job, finite_difference, recorded
@@ -99,8 +101,8 @@ class Squared(torch.autograd.Function):
         return 2 * ctx.x * slope
 
 
-@pytest.mark.parametrize("square,warned", [(Squared.apply, True), (torch.square, False)])
-def test_a_wrong_second_derivative_is_said(square, warned):
+@pytest.mark.parametrize("square, is_wrong", [(Squared.apply, True), (torch.square, False)])
+def test_a_wrong_second_derivative_is_refused(square, is_wrong):
     class Layer(nn.Linear):
         def forward(self, x):
             return square(nn.functional.layer_norm(super().forward(x), [8]))
@@ -108,11 +110,9 @@ def test_a_wrong_second_derivative_is_said(square, warned):
     torch.manual_seed(0)
     network = nn.Sequential(nn.Flatten(), Layer(64, 8), nn.Linear(8, 10)).double()
     run = recorded(digits_job(network, num_workers=2, max_train=40))
-    with warnings.catch_warnings(record=True) as said:
-        warnings.simplefilter("always")
+    with pytest.raises(WrongScores, match="finite differences") if is_wrong else contextlib.nullcontext():
         score_samples("cascade", run)
-    assert run.derivatives._product == run.derivatives._by_double_backward
-    assert ["finite differences" in str(warning.message) for warning in said] == [True] * warned
+    assert run.derivatives._product == (None if is_wrong else run.derivatives._by_double_backward)
 
 
 def test_products_with_samples_need_no_forward_mode():

@@ -112,7 +112,7 @@ DELETE = When(
     lambda c: _asks_for_published(c, "delete"),
     "it needs the method delete (--pruning_algorithm delete), and another value or --score_formula published",
 )
-FORMULA = When(lambda c: bool(_methods(c) & {*WITH_TWO_FORMULAS}), "it needs the method dice or delete")
+FORMULA = When(lambda c: bool(_methods(c) & {"if", *WITH_TWO_FORMULAS}), "it needs the method if, dice or delete")
 IF = When(lambda c: _uses(c, "if"), "it needs the method if (--pruning_algorithm if)")
 OBJECTIVE = When(
     lambda c: c.audit or bool(_methods(c) - {"random", "noprune", None}),
@@ -379,7 +379,8 @@ class FormulaFlags:
         None, help="for the methods 'dice' and 'delete'. 'published' follows the papers, and replays the training. "
         "'centred' subtracts the training gradient, at late models that the run has stored (default: centred, unless "
         "the training is short, has a --ledger, or you change the method's --dice_hops, --dice_rounds or "
-        "--delete_checkpoints)",
+        "--delete_checkpoints). With 'published', the method 'if' ignores that a sample of a small shard weighs more "
+        "under --worker_weights equal",
         choices=("centred", "published"), when=FORMULA,
     )
 

@@ -229,6 +229,28 @@ def test_without_a_correction_only_further_epochs_are_trained(tmp_path, monkeypa
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("losses", [None, [0.1, 0.2]])
+def test_cleaned_data_follow_the_verdict_also_after_a_kill(tmp_path, monkeypatch, losses):
+    team, killed = train_owners(tmp_path, [misfile_some] * 3, checked=(0, 1, 2)), set()
+
+    def decide(job, models, size, pool):
+        assert not team.runs[pool.post.me].cleaned_path.exists()
+        if pool.post.me not in killed:
+            killed.add(pool.post.me)
+            raise Killed
+        return losses
+
+    monkeypatch.setattr(owner_pruning, "check_for_fallback", decide)
+    team.finish(ask(check_with=JUDGE, is_continued=True))
+    for run in team.runs:
+        [folder] = run.path.glob("pruning_*")
+        removed = len(load(folder / "selection.json")["removed"])
+        marks = pd.read_csv(run.cleaned_path).get("is_removed", [])
+        assert removed and sum(marks) == (0 if losses else removed)
+        assert (folder / "cleaned.csv").read_bytes() == run.cleaned_path.read_bytes() and not list(folder.glob(".*"))
+
+
+@pytest.mark.slow
 def test_test_labels_decide_no_correction(corrected, tmp_path):
     team = copy_team(corrected, tmp_path)
     for run in team.runs:

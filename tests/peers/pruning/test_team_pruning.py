@@ -15,13 +15,14 @@ import scipy.stats
 import torch
 
 from decentralized.attribution import harm
-from decentralized.attribution.method import score_samples
+from decentralized.attribution.method import Options, score_samples
 from decentralized.peers import disclosure, owner_pruning
 from decentralized.peers.__main__ import main
 from decentralized.peers.cleaning import clean_folder
 from decentralized.peers.exchange.masks import FixedPoint
 from decentralized.peers.exchange.pools import LinkedPool, TeamRefusal
 from decentralized.peers.exchange.post import TURN
+from decentralized.peers.learning import team_scores
 from decentralized.peers.learning.own_rounds import count_rounds
 from decentralized.peers.owner_pruning import prune_together, publish_pruning
 from decentralized.peers.pruning import team_verdict
@@ -30,14 +31,16 @@ from decentralized.peers.pruning.validation_folds import Validation, deal_own_sa
 from decentralized.pruning.choosing.stored_harm import examine_run
 from decentralized.pruning.rules import triage
 from decentralized.scoring.recorded_run import RecordedRun
+from decentralized.scoring.shard_weights import is_weighted
 from decentralized.storage.folder_reader import RunFolder
 from decentralized.storage.pruning_sentences import REWEIGHTED
 from decentralized.storage.run_files import read_partition
 from decentralized.training.prediction.trained_model import open_model
-from decentralized.utils.errors import UsageError
+from decentralized.utils.errors import UsageError, WrongScores
 from decentralized.utils.statistics import paired_interval
 from decentralized.visualization import runs
 from decentralized.visualization.report import write_report
+from decentralized.workers.derivatives import Derivatives
 from tests.command import load, read_files, refused
 from tests.peers.memory_links import make_memory_links
 from tests.peers.teams import Killed, SmallTeam, make_patients
@@ -105,7 +108,7 @@ def simulate(team):
 
 
 def assert_same_scores(scores_m, run, method):
-    expected_m = score_samples(method, run)[run.job.train_ids].numpy()
+    expected_m = score_samples(method, run, Options(is_weighted=is_weighted(run.job.config)))[run.job.train_ids].numpy()
     np.testing.assert_allclose(scores_m, expected_m, rtol=0, atol=1e-4 * np.abs(expected_m).max())
 
 
@@ -253,6 +256,25 @@ def test_a_begun_pruning_comes_first_and_a_cleaned_run_has_none(team):
     clean_folder(team.team, team.names[k], team.runs[k].path, is_forced=True)
     with pytest.raises(UsageError, match="deleted by 'clean'"):
         team.finish(ask(AUTO), owners=[k])
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("reason", ["impossible", "second derivatives"])
+def test_all_owners_refuse_wrong_scores_and_can_still_prune(team, monkeypatch, reason):
+    def refuse_at_one_owner(derivatives, *arguments):
+        if derivatives.fleet.post.me == 1:
+            raise WrongScores("they differ")
+        return trusted(derivatives, *arguments)
+
+    trusted, differentiate = Derivatives._trusted, team_scores.differentiate_run
+    if reason == "impossible":
+        monkeypatch.setattr(team_scores, "differentiate_run", lambda *arguments: 1e4 * differentiate(*arguments))
+    else:
+        monkeypatch.setattr(Derivatives, "_trusted", refuse_at_one_owner)
+    for command in "score", "score", ask(CASCADE):
+        assert all(isinstance(error, TeamRefusal) and reason in str(error) for error in team.run(command))
+    assert not any(run.list_scores() for run in team.runs)
+    team.finish(ask(AUTO))
 
 
 # ---- the scores -----------------------------------------------------------------------------------------------------
