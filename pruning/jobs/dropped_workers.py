@@ -51,11 +51,16 @@ def find_named_workers(config: PruningConfig, job: Job) -> list[int]:
     N = len(job.shards)
     if config.drop_workers and N == 1:
         raise UsageError("--drop_workers needs at least two workers, and this run has one: remove the flag.")
-    if config.drop_workers == (HARMFUL,):
-        return []
     names = [str(k) for k in range(N)]
     if job.owners is not None and job.dataset.owners is not None:
         names = [f"{k} {job.dataset.owners.names[g]}" for k, g in enumerate(job.owners)]
+    if HARMFUL in config.drop_workers and (twins := [name for name in names if name.partition(" ")[2] == HARMFUL]):
+        raise UsageError(
+            f"--drop_workers {HARMFUL} is both the verdict and an owner: write '{twins[0]}' for that owner, or the "
+            "numbers of those that workers.csv calls harmful."
+        )
+    if config.drop_workers == (HARMFUL,):
+        return []
     workers = sorted({find_worker(word, names) for word in config.drop_workers})
     if len(workers) == N:
         raise UsageError("--drop_workers names all workers: keep at least one.")

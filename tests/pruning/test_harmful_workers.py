@@ -1,5 +1,8 @@
 """The verdict on workers, its truth, and the stage 2 without them."""
 
+from types import SimpleNamespace
+from unittest.mock import Mock
+
 import numpy as np
 import pandas as pd
 import pytest
@@ -7,9 +10,13 @@ import pytest
 import decentralized as dl
 from decentralized import main_pruned
 from decentralized.attribution.worker_harm import WorkerSums, find_judged_classes, judge_workers, sum_influences
-from decentralized.pruning.jobs.dropped_workers import find_worker
+from decentralized.pruning.jobs.dropped_workers import find_named_workers, find_worker, plan_without
+from decentralized.scoring import worker_scores
+from decentralized.scoring.stage1 import open_stage1
 from decentralized.storage.run_files import read_partition
 from decentralized.storage.worker_sentences import describe_removals, summarize_worker_verdicts
+from decentralized.utils.config.parser import parse
+from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.errors import UsageError
 from decentralized.visualization.plots.figures import list_figures
 from decentralized.visualization.report import write_report
@@ -67,6 +74,45 @@ def test_workers_are_named_as_in_the_tables_or_by_number_or_owner():
     for word in "0", "3", "harmful":
         with pytest.raises(UsageError):
             find_worker(word, names)
+
+
+def test_an_owner_called_harmful_is_not_taken_for_the_verdict():
+    def find(words, owners):
+        job = SimpleNamespace(shards=owners, owners=[0, 1, 2], dataset=Mock(owners=SimpleNamespace(names=owners)))
+        return find_named_workers(SimpleNamespace(drop_workers=words), job)
+
+    assert find(("harmful",), ["a", "b", "c"]) == [] and find(("1 harmful",), ["a", "harmful", "c"]) == [1]
+    for words in ("harmful",), ("harmful", "2"):
+        with pytest.raises(UsageError, match="write '1 harmful'"):
+            find(words, ["a", "harmful", "c"])
+
+
+@pytest.fixture(scope="module")
+def flipped(tmp_path_factory):
+    """Return a tiny stage 1 in which worker 2 has wrong labels."""
+    flags = "--model linear --partition iid --epochs 8 --worker_flips 0 0 0.9 0".split()
+    return open_stage1(parse(PruningConfig, arguments(tmp_path_factory.mktemp("flipped"), *flags), ""))
+
+
+def test_a_tiny_run_names_its_flipped_worker_by_the_sums_of_if(flipped, monkeypatch):
+    monkeypatch.setattr(worker_scores, "BATCH_SIZE", 16)
+    verdict, scores_n = worker_scores.judge_run(flipped), flipped.scores("if")[0]
+    assert verdict.is_harmful_N.tolist() == [False, False, True, False]
+    np.testing.assert_allclose(verdict.score_N, [scores_n[shard].sum() for shard in flipped.job.shards])
+
+
+def test_stage_2_keeps_the_samples_of_all_but_the_dropped_workers(flipped):
+    shards = flipped.job.shards
+    assert set(plan_without(flipped, [2], "2").kept_ids.tolist()) == {int(i) for k in (0, 1, 3) for i in shards[k]}
+
+
+def test_the_residuals_of_all_samples_are_never_computed_at_once(flipped, monkeypatch):
+    sizes = []
+    task = type(flipped.job.samples.task)
+    residuals = task.residuals
+    monkeypatch.setattr(task, "residuals", lambda *given: sizes.append(len(given[1])) or residuals(*given))
+    worker_scores.judge_run(flipped)
+    assert max(sizes) < len(flipped.job.train_ids)
 
 
 @pytest.mark.slow
