@@ -2,18 +2,43 @@
 
 from __future__ import annotations
 
-import multiprocessing
 import os
 import signal
+import sys
 import threading
 from collections.abc import Callable, Generator
 from concurrent.futures import ProcessPoolExecutor, ThreadPoolExecutor, as_completed
 from concurrent.futures.process import BrokenProcessPool
 from multiprocessing.connection import Connection
+from multiprocessing.context import SpawnContext, SpawnProcess
 from queue import SimpleQueue
+from types import ModuleType
 
-PROCESSES = multiprocessing.get_context("spawn")  # a fork would inherit threads and the GPU's state
 ATTEMPTS = 3
+STARTING = threading.Lock()
+
+
+class ScriptlessProcess(SpawnProcess):
+    """Start without the caller's script. Python would run it again, unless it has a guard. No task needs it."""
+
+    def start(self) -> None:
+        """Start the process while the script is hidden."""
+        with STARTING:
+            script = sys.modules["__main__"]
+            sys.modules["__main__"] = ModuleType("__main__")
+            try:
+                super().start()
+            finally:
+                sys.modules["__main__"] = script
+
+
+class ScriptlessContext(SpawnContext):
+    """Make such processes. A fork would inherit threads and the GPU's state."""
+
+    Process = ScriptlessProcess
+
+
+PROCESSES = ScriptlessContext()
 
 
 def run_locally(
@@ -45,12 +70,18 @@ def run_locally(
 
     for _ in range(count):
         idle.put(make_pool())
-    with lifeline, ThreadPoolExecutor(count) as threads, held_end:
+    with lifeline, ThreadPoolExecutor(count, initializer=block_interrupts) as threads, held_end:
         index = {threads.submit(attempt, task): k for k, task in enumerate(tasks)}
         for future in as_completed(index):
             yield index[future], future.result()
         for _ in range(count):
             idle.get().shutdown()
+
+
+def block_interrupts() -> None:
+    """Keep Ctrl-C from this thread, and so from the processes that it starts, even while they load their modules."""
+    if hasattr(signal, "pthread_sigmask"):  # Windows lacks it
+        signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGINT})
 
 
 def follow_parent(lifeline: Connection) -> None:

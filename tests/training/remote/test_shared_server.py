@@ -2,6 +2,8 @@
 
 import os
 import socket
+import subprocess
+import sys
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -19,6 +21,7 @@ from decentralized.training.remote.cluster import texts
 from decentralized.training.trainer import Trainer
 from decentralized.utils.process import devices, machine
 from decentralized.utils.registry import DATASETS
+from tests import ROOT
 from tests.command import arguments
 
 
@@ -36,6 +39,24 @@ def test_local_processes_open_no_port_and_end_with_their_caller():
     process = psutil.Process(pid)
     results.close()
     assert ports == 0 and not psutil.wait_procs([process], timeout=600)[1]
+
+
+SCRIPT = """
+import functools, signal
+from decentralized.training.remote.local_processes import run_locally
+print("started", flush=True)
+[(_, blocked)] = run_locally(1, [[]], functools.partial(signal.pthread_sigmask, signal.SIG_BLOCK))
+print(signal.SIGINT in blocked)
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.skipif(os.name == "nt", reason="needs signal masks")
+def test_local_processes_need_no_guard_in_a_script_and_never_see_ctrl_c(tmp_path):
+    (tmp_path / "script.py").write_text(SCRIPT)
+    environment = os.environ | {"PYTHONPATH": str(ROOT)}
+    result = subprocess.run([sys.executable, tmp_path / "script.py"], env=environment, capture_output=True, text=True)
+    assert (result.stdout.split(), result.stderr) == (["started", "True"], "")
 
 
 def die_at_high_rate(config):
