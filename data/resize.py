@@ -25,7 +25,6 @@ import argparse
 import hashlib
 import io
 import os
-import re
 from collections import Counter
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -36,7 +35,7 @@ from decentralized.data.core.file_search import displayable
 from decentralized.data.preparation.folder_command import LeftOut, given_folder, in_threads, parser_of, run, say
 from decentralized.utils.config.parser import Parser
 from decentralized.utils.errors import UsageError
-from decentralized.utils.files import check_text
+from decentralized.utils.files import HALF_WRITTEN, check_text
 from decentralized.utils.process.command import command, leave
 from decentralized.utils.process.progress import bar
 
@@ -52,7 +51,6 @@ ASKED = {"png": ".png", "jpg": ".jpg"}  # --format, and the suffix that it gives
 SAVED_WITH = {"JPEG": {"quality": 95}, "WEBP": {"quality": 95}, "TIFF": {"compression": "tiff_lzw"}}
 DONE = ("images resized", "copied", "already there")
 SETTINGS = ".resize.json"  # in OUT, hidden from readers of pictures: what made it
-HALF_WRITTEN = re.compile(r"\..+\.[0-9a-f]{8}\.tmp")  # as utils.files.replaced calls them
 
 
 @dataclass(frozen=True)

@@ -25,6 +25,7 @@ PathLike = str | os.PathLike[str]
 
 LARGEST_FILE = 10**9  # bytes: a matrix of 10,000 workers, ids of a hundred million samples
 SIGNED_NUMBER = re.compile(r"[+-](inf|nan|[$€£]?[.,]?\d[\d.,' ]*(e[+-]?\d+)? ?[%$€£]?)", re.IGNORECASE)
+HALF_WRITTEN = re.compile(r"\..+\.[0-9a-f]{8}\.tmp")  # the temporary files of replaced()
 RETRIES = (0.05, 0.2, 0.5, 1.0)  # seconds to wait for a file that another program holds
 
 
@@ -48,6 +49,16 @@ def replaced(path: PathLike) -> Iterator[Path]:
         with contextlib.suppress(OSError):  # the first error is the one to tell
             temporary.unlink(missing_ok=True)
         raise
+
+
+def remove_leftovers(folder: Path, before: float) -> None:
+    """Delete what :func:`replaced` had begun below a folder when a process was killed. A file that was written after
+    the time ``before`` may belong to a living process, and stays."""
+    for parent, _, names in os.walk(folder):
+        for name in filter(HALF_WRITTEN.fullmatch, names):
+            with contextlib.suppress(OSError):
+                if Path(parent, name).stat().st_mtime <= before:
+                    Path(parent, name).unlink()
 
 
 def replace_file(source: PathLike, target: PathLike) -> None:

@@ -18,6 +18,7 @@ from pathlib import Path
 from filelock import FileLock, Timeout
 
 from decentralized.utils.errors import UsageError
+from decentralized.utils.files import remove_leftovers
 
 NAME = ".lock"
 UNSUPPORTED = (errno.ENOLCK, errno.ENOSYS, errno.EOPNOTSUPP, errno.EINVAL)
@@ -30,6 +31,7 @@ class UnwritableFolder(UsageError):
 @contextlib.contextmanager
 def locked(folder: Path, other: str = "choose another --run_name") -> Iterator[None]:
     """Hold ``folder`` until the block ends. Make it if it is missing, and remove it again if it stays empty.
+    A block that ends well also removes the temporary files that earlier holders have left.
 
     Raise UsageError if another process holds it. ``other`` says what to do instead of waiting."""
     path = folder / NAME
@@ -46,6 +48,8 @@ def locked(folder: Path, other: str = "choose another --run_name") -> Iterator[N
         warnings.warn(f"{folder} is on a file system without locks: start only one process per run", stacklevel=3)
     try:
         yield
+        with contextlib.suppress(OSError):  # the lock's age is by the clock of the file system
+            remove_leftovers(folder, before=path.stat().st_mtime)
     finally:
         # The name goes before the lock does, so nobody can hold a lock that others do not see. Windows keeps the name
         # of a file that is open: there it goes last, and stays if the next process has opened it by then.

@@ -100,3 +100,15 @@ def test_processes_that_fight_for_a_lock(tmp_path):
     processes = [subprocess.Popen(words, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) for _ in range(3)]
     answers = [process.communicate(timeout=800) for process in processes]
     assert answers == [("", "")] * 3
+
+
+def test_a_holder_removes_only_what_a_kill_has_left_before_it(tmp_path):
+    (tmp_path / "experiment").mkdir()
+    names = ".table.tex.3bf54b98.tmp", ".notes.tmp", ".scores.csv.0123abcd.tmp"
+    left, of_user, living = (tmp_path / "experiment" / name for name in names)
+    for path, age in (left, 100), (of_user, 100), (living, -100):
+        path.touch()
+        os.utime(path, (time.time() - age,) * 2)
+    with locked(tmp_path):
+        pass
+    assert set(left.parent.iterdir()) == {of_user, living}
