@@ -39,6 +39,7 @@ from decentralized.training.storage.resolve import resolve_config
 from decentralized.training.storage.run_folder import describe_progress, find_run_folder, lock_run_folder, name_run
 from decentralized.training.train_alone import read_baseline, train_baselines, wants_baseline
 from decentralized.utils.args import Config
+from decentralized.utils.config.algorithm_flags import is_robust
 from decentralized.utils.config.parser import make_config, read_flags
 from decentralized.visualization.reading.alone_comparison import choose_comparison, describe_alone_comparison
 from decentralized.workers.parallel import distributed
@@ -66,6 +67,8 @@ def main(argv: list[str]) -> int:
             # 2. Train. Each seed loads the data (data/dataset_loader.py), cuts the shards (utils/dirichlet.py), and
             # runs the workers (workers/worker_vision.py) through the loop of training/trainer.py.
             summary, run_dirs = train_seeds(config)
+            if is_lead:
+                report_result(config, summary)
             train_baselines(config, summary, run_dirs)  # each worker alone, for comparison
             distributed.leave()
 
@@ -76,7 +79,7 @@ def main(argv: list[str]) -> int:
                 sentences.announce_drawing(config.quiet)
                 draw_run(run_dirs, folder)
 
-        # 4. Print.
+        # 4. Print the rest.
         if is_lead:
             report(config, summary, folder)
     return 0
@@ -100,19 +103,25 @@ def describe_plan(config: Config) -> str:
     return sentences.describe_trainings(trainings, config.seeds, config.resume)
 
 
+def report_result(config: Config, summary: dict[str, Any]) -> None:
+    """Print the test result of a run, and whether that is mere guessing."""
+    result = Result.of(summary)
+    lines = [sentences.describe_result(result, has_one_worker=config.num_workers == 1)]
+    if summary.get("is_guessing") and not result.is_constant:  # which has a warning of its own
+        lines.append(sentences.describe_guessing(summary, config.to_json()))
+    print("\n".join(lines), flush=True)
+
+
 def report(config: Config, summary: dict[str, Any], folder: Path) -> None:
-    """Print the result of a run, its length, and where its figure and its report are."""
+    """Print the comparisons of a run, its length, and where its figure and its report are."""
     result = Result.of(summary)
     seeds = RunFolder(folder).locate_seeds(config.seed, config.seeds)
     comparison = choose_comparison([seed.stage1 for seed in seeds])
-    lines = [sentences.describe_result(result, has_one_worker=config.num_workers == 1)]
     if isinstance(comparison, OwnerGains):  # its table has the baseline
-        lines += [describe_alone_comparison(comparison), sentences.describe_workers(result, None)]
+        lines = [describe_alone_comparison(comparison), sentences.describe_workers(result, None)]
     else:
-        lines += [sentences.describe_workers(result, read_baseline(folder)), describe_alone_comparison(comparison)]
-    if summary.get("is_guessing") and not result.is_constant:  # which has a warning of its own
-        lines.append(sentences.describe_guessing(summary, config.to_json()))
-    if config.protocol == "gossip" and config.recipe is None and not config.final_average:
+        lines = [sentences.describe_workers(result, read_baseline(folder)), describe_alone_comparison(comparison)]
+    if config.protocol == "gossip" and config.recipe is None and not (config.final_average or is_robust(config)):
         lines.append(sentences.advise_on_workers(result))
     if compared := sentences.compare_forecasts(result):
         lines.append(compared[0])

@@ -107,6 +107,8 @@ def describe_constant_answer(summary: Mapping[str, Any], config: Mapping[str, An
     commonest = summary.get("commonest") or {}
     if commonest.get("name") == summary["constant_answer"] and commonest["share"] > COMMON:
         tries = ["--class_weights balanced"] * (not config.get("class_weights")) + tries
+    if defence := summary.get("attack_remedy"):
+        tries = [defence]
     action = "make a new team file with the command 'next', and try" if team else "try"
     return f"{fact}: {action} {', or '.join(tries)}"
 
@@ -116,7 +118,7 @@ def describe_guessing(summary: Mapping[str, Any], config: Mapping[str, Any]) -> 
     result = Result.of(summary)
     remedy = "a pretrained --model" if config.get("protocol") == "ridge" else "more --epochs, another --lr or --model"
     value = f"test {result.metric.words} {result.metric.format(result.value)}"
-    return f"the model is no better than guessing ({value}): try {remedy}"
+    return f"the model is no better than guessing ({value}): try {summary.get('attack_remedy', remedy)}"
 
 
 def describe_model_difference(summary: Mapping[str, Any]) -> str:

@@ -17,6 +17,7 @@ from decentralized.storage.folder_reader import RunFolder
 from decentralized.storage.run_files import read_json, write_json, write_labels, write_partition, write_sources
 from decentralized.storage.tensor_files import write_tensors
 from decentralized.storage.worker_sentences import spell_workers
+from decentralized.training.core.attack_advice import advise_against_attack, list_exposed_workers
 from decentralized.training.core.data_split import find_direction
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.core.validation_set import say_unused_fraction
@@ -37,7 +38,6 @@ from decentralized.utils.process.notes import NoteKind, get_kind
 from decentralized.utils.process.progress import say_changes, say_once
 from decentralized.utils.registry import NETWORKS, is_of_user, is_published_data
 from decentralized.utils.wording import count_noun, spell_list
-from decentralized.workers.robust import exposed
 
 LONGEST_TEXT = 200  # letters of each sample that a run records
 PRODUCTS_AN_HOUR = 8e13  # multiplications by a CPU core that trains a ResNet (docs/manual/networks.md)
@@ -163,15 +163,12 @@ def describe_slow_training(job: Job, rounds: int) -> str | None:
 
 def warn_of_exposed_workers(job: Job) -> None:
     """Name the workers that have more bad neighbours than ``--aggregation`` can withstand."""
-    if job.byzantine is None:
-        return
     rule = job.config.aggregation
-    workers = {k for matrix in job.topology.matrices for k in exposed(rule, matrix, job.byzantine)}
-    if workers:
-        remedy = "use a robust --aggregation, such as median" if rule == "mean" else "use a denser --mode"
+    if workers := list_exposed_workers(job, rule):
+        remedy = advise_against_attack(job)
         warnings.warn(
-            f"--aggregation {rule} cannot protect workers {sorted(workers)}, because too many of their neighbours "
-            f"are bad: {remedy}",
+            f"--aggregation {rule} cannot protect workers {workers}, because too many of their neighbours are bad"
+            + (f": use {remedy}" if remedy else ""),
             stacklevel=2,
         )
 

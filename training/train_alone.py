@@ -30,11 +30,13 @@ LEAST_SAMPLE_WORK = 1_500_000  # of one sample: below it, the time goes into han
 
 def train_baselines(config: Config, summary: dict[str, Any], run_dirs: list[Path]) -> None:
     """Train the baseline of each run of a command (one for each seed) where ``--compare_alone`` asks for it or, by
-    default, where plots are drawn and the work is small. A baseline that cannot be trained causes a warning.
-    ``summary``: of the runs."""
+    default, where plots are drawn, the model has learned and the work is small. A baseline that cannot be trained
+    causes a warning. ``summary``: of the runs."""
     if not wants_baseline(config):
         return
     if config.compare_alone is None:
+        if summary.get("is_guessing"):  # a failed training needs no comparison
+            return
         if not distributed.run_on_rank_0(partial(is_trained_unasked, run_dirs, summary["epochs"])):
             if not config.quiet and distributed.rank() == 0:
                 say(
