@@ -26,7 +26,7 @@ from decentralized.utils.hub import stay_offline
 from decentralized.utils.process.command import explain_interrupt
 from decentralized.utils.process.progress import say
 from decentralized.utils.process.shell_words import join_words, quote_word
-from decentralized.utils.registry import spell_dataset
+from decentralized.utils.registry import spell_names
 from decentralized.utils.user_code import allow, is_own
 
 if TYPE_CHECKING:
@@ -125,9 +125,7 @@ def name_next_file(path: Path) -> Path:
 
 def select_team_flags(asked: Namespace) -> dict[str, Any]:
     """Return the flags of main.py for a team file, and allow the code that they name."""
-    given = select_main_flags(asked)
-    if "dataset_name" in given:
-        given["dataset_name"] = spell_dataset(given["dataset_name"])
+    given = spell_names(select_main_flags(asked))
     for value in filter(is_own, given.values()):
         allow(value)
     return given

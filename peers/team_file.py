@@ -27,6 +27,7 @@ from decentralized.utils.args import Config
 from decentralized.utils.config.fields import marked
 from decentralized.utils.config.from_record import WORDS, recorded_fields
 from decentralized.utils.config.idle_flags import check_given
+from decentralized.utils.config.new_run import check_new_run
 from decentralized.utils.config.parser import make_config
 from decentralized.utils.config.skew_flags import REMEDIES
 from decentralized.utils.digest import digest_json
@@ -254,7 +255,7 @@ def write_team_file(path: Path, cards: Sequence[Card], terms: Terms, given: Mapp
     if len(text) > LARGEST_FILE:
         raise UsageError(f"the team file would have over {LARGEST_FILE:,} bytes: list fewer classes or categories.")
     team = parse_team(path, text)
-    make_config(Config, {**given, "num_workers": len(cards)}, varied=True)  # refuses bad values
+    check_new_run(make_config(Config, {**given, "num_workers": len(cards)}, varied=True))  # both refuse bad values
     with replaced(path) as draft:
         draft.write_bytes(text)
     return team

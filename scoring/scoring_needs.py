@@ -22,6 +22,7 @@ from decentralized.training.setup import memory_check
 from decentralized.training.setup.build import build
 from decentralized.training.setup.memory_check import MemoryNeeds
 from decentralized.training.storage import checkpoint
+from decentralized.utils.config.new_run import check_lora
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.command import compute_once
@@ -78,6 +79,7 @@ def check_command_memory(config: PruningConfig, job: Job) -> None:
     if config.stage == 2 and config.model_B not in (None, config.model) and config.trainable != "head":
         changes: dict[str, Any] = {"model": config.model_B, "config": None, **config.changes_for_model_b}
         second_config = dataclasses.replace(config, **changes)  # refuses settings that contradict each other
+        check_lora(second_config)
         try:
             second = build(second_config)
         except UsageError:  # it may need its own options; stage 2 reports what is wrong

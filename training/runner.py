@@ -32,6 +32,7 @@ from decentralized.training.storage.stored_run import check_other_seeds, read_st
 from decentralized.training.trainer import train
 from decentralized.utils.args import Config
 from decentralized.utils.config.fields import marked
+from decentralized.utils.config.new_run import check_lora, check_new_run
 from decentralized.utils.errors import LEDGER, UsageError, check_installed, name_flag
 from decentralized.utils.process.progress import say_once, within
 from decentralized.workers.parallel import distributed
@@ -67,6 +68,10 @@ def prepare_run(
     if config.ledger and config.patience:
         raise UsageError("--ledger signs the last round, but --patience keeps the best one: remove one of them.")
     job = build(config, execution) if stored is None else stored.build_job()
+    if stored is None and RunFolder(run_dir).is_stage1:
+        check_new_run(config)
+    elif stored is None and getattr(config, "model_B", None):
+        check_lora(config)
     check_algorithm(job)
     check(job)
     if stored is None:
@@ -206,7 +211,7 @@ def summarize_seeds(summaries: list[dict[str, Any]]) -> dict[str, Any]:
         summary["leads"] = {name: leads_S3.mean(0).tolist() for name, leads_S3 in leads.items()}
     if all("owners" in one for one in summaries):
         summary |= average_owners(summaries, f"test_{metric.name}")
-    for key in ("constant_answer", "model_difference", "compared_by"):
+    for key in ("constant_answer", "model_difference", "compared_by", "attack_remedy"):
         if found := [one[key] for one in summaries if key in one]:
             summary[key] = found[0]
     if all(one.get("is_guessing") for one in summaries):

@@ -384,6 +384,18 @@ def spell_dataset(name: str) -> str:
     return name if name in DATASETS else next((known for known in DATASETS if known.lower() == name.lower()), name)
 
 
+def spell_network(name: str) -> str:
+    """Return the name of a built-in network as it is registered, in whatever letter case it is given."""
+    is_built_in = name.lower() in NETWORKS and not is_of_user(NETWORKS, name.lower())
+    return name.lower() if is_built_in and name not in NETWORKS else name
+
+
+def spell_names(flags: Mapping[str, Any]) -> dict[str, Any]:
+    """Return flags with the data set and the networks as they are registered. Defaults follow from these names."""
+    spellings = {"dataset_name": spell_dataset, "model": spell_network, "model_B": spell_network}
+    return {name: spellings[name](value) if name in spellings and value else value for name, value in flags.items()}
+
+
 def spell_graph(name: str) -> str:
     """Return the name of a graph as it is registered, also if it is given as tables print it."""
     return "all" if name == "all-to-all" else name

@@ -220,10 +220,10 @@ def test_every_kind_of_stage_2_continues(tmp_path, capsys, flags):
 
 
 @pytest.mark.slow
-@pytest.mark.filterwarnings("ignore:.*keeps random weights")
 @pytest.mark.parametrize("trainable", ["all", "head", "lora"])
 def test_without_the_initial_part_a_program_starts_at_its_model(tmp_path, monkeypatch, trainable):
     monkeypatch.setattr(stage2_course, "LEARNED_SHARE", 1.0)
+    monkeypatch.setattr("decentralized.training.runner.check_new_run", lambda config: None)  # random weights serve
     run = dl.train(load_digits(return_X_y=True), "mlp", epochs=4, trainable=trainable, results_dir=tmp_path, quiet=True)
     pruned = run.prune("random", keep=0.5, stage2_from="stage1", control=False)
     assert pruned.history.consensus_val_loss.iloc[0] == pytest.approx(run.history.consensus_val_loss.iloc[-1], rel=1e-5)

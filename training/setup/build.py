@@ -68,7 +68,7 @@ from decentralized.utils.errors import UsageError
 from decentralized.utils.process.machine import cores
 from decentralized.utils.process.progress import say_once
 from decentralized.utils.random import derive_seed
-from decentralized.utils.registry import NETWORKS, find_built_in, is_of_user
+from decentralized.utils.registry import NETWORKS, find_built_in
 from decentralized.utils.user_code import is_own
 from decentralized.workers.engines.row_layout import shell
 from decentralized.workers.parallel import distributed
@@ -330,9 +330,6 @@ def make_networks(
     if config.weights:
         fresh = [load_weights(config, model, start_of(config.seed, k)) for k, model in enumerate(models)]
     if config.trainable == "lora":
-        is_built_in = config.model in NETWORKS and not is_of_user(NETWORKS, config.model)
-        if is_built_in and not (config.pretrained or config.weights or find_start(config)):
-            warnings.warn("--trainable lora keeps random weights: add --weights, or use --model hf:NAME", stacklevel=2)
         for k, model in enumerate(models):
             add_lora(model, config.lora_rank, start_of(config.seed, k))
     if fresh[0]:

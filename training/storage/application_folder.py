@@ -27,6 +27,7 @@ from decentralized.training.storage.run_folder import find_run_folder, lock_run_
 from decentralized.training.storage.same_run import CannotGoOn, find_difference, is_trained_alike
 from decentralized.training.storage.stored_run import check_same_data, compare_settings, is_continued
 from decentralized.utils.args import Config
+from decentralized.utils.config.new_run import check_new_run
 from decentralized.utils.config.parser import Given
 from decentralized.utils.process.command import explain_interrupt
 from decentralized.utils.process.pending_results import ResultsMissing, run_each
@@ -85,6 +86,8 @@ def begin_results(config: Config, folder: Path, identity: Identity, has_whole_ro
     """Write config.json, or raise :class:`UsageError` where the stored one names other data. Return the identity under
     which the results are stored. Results that ``--overwrite`` replaces are deleted here, after everything that could
     refuse the new ones."""
+    if config.overwrite or not RunFolder(folder).has_run:
+        check_new_run(config)
     replaced = folder.parent if RunFolder(folder).is_seed else folder
     if config.overwrite and any(replaced.rglob(RunFolder.config_path.name)):
         shutil.rmtree(replaced)

@@ -25,7 +25,7 @@ from decentralized.utils.config.named_run import check_single_run, find_last_pru
 from decentralized.utils.config.second_network import divide_flags
 from decentralized.utils.config.suggestions import suggest_flag
 from decentralized.utils.errors import USER_NAMES, UsageError, name_flag, spell_flags
-from decentralized.utils.registry import also_taken, spell_dataset
+from decentralized.utils.registry import also_taken, spell_names
 from decentralized.utils.user_code import allow, format_options, is_own
 
 C = TypeVar("C", bound=Config)
@@ -279,9 +279,7 @@ def parse(config_class: type[C], argv: Sequence[str] | None, description: str, v
 
 def read_flags(config_class: type[Config], argv: Sequence[str] | None, description: str) -> dict[str, Any]:
     """Return the flags that a command line gives, by name. Raises :class:`UsageError` on unknown ones."""
-    given = vars(make_parser(config_class, description).parse_args(argv))
-    if "dataset_name" in given:  # defaults follow from it
-        given["dataset_name"] = spell_dataset(given["dataset_name"])
+    given = spell_names(vars(make_parser(config_class, description).parse_args(argv)))
     for value in filter(is_own, (*given.values(), *given.get("methods", ()))):
         allow(value)
     return given

@@ -238,9 +238,10 @@ def test_texts_keep_their_tokenizer_and_their_places(tmp_path, texts, way):
         ("state", {"trainable": "lora"}),
     ],
 )  # fmt: skip
-def test_lora_matrices_are_kept(tmp_path, texts, way, flags):
+def test_lora_matrices_are_kept(tmp_path, texts, monkeypatch, way, flags):
     require_peft()
-    with says("keeps random weights"):
+    with monkeypatch.context() as patch:  # as an older version has stored it
+        patch.setattr("decentralized.training.runner.check_new_run", lambda config: None)
         first = train(tmp_path, texts[0], "transformer", trainable="lora", lr=0.05, **SMALL)
     assert max(float(p.abs().max()) for name, p in first.model.state_dict().items() if "lora_B" in name) > 0.05
     assert_same(continue_run(way, first, texts[0], dataset_name="text", **flags), first, texts[0])

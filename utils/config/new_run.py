@@ -1,0 +1,35 @@
+"""Refuse settings under which a new run cannot learn. A stored run that has them still opens and goes on."""
+
+from __future__ import annotations
+
+from decentralized.utils.args import Config
+from decentralized.utils.errors import UsageError
+from decentralized.utils.registry import NETWORKS, is_of_user
+
+
+def check_new_run(config: Config) -> None:
+    """Raise :class:`UsageError` for settings that were surely meant otherwise."""
+    check_milestones(config)
+    check_lora(config)
+
+
+def check_milestones(config: Config) -> None:
+    """Refuse milestones that were meant as shares of the run. They would end the learning in the first epoch."""
+    if config.scheduler != "multistep" or not config.milestones or not max(config.milestones) < 1 < config.epochs:
+        return
+    given = " ".join(f"{share:g}" for share in config.milestones)
+    meant = " ".join(f"{share * config.epochs:g}" for share in config.milestones)
+    advice = f"for these shares of {config.epochs:g} epochs, use --milestones {meant}"
+    if max(config.milestones) * config.epochs < 1:
+        advice = "let the last one be 1 or more"
+    raise UsageError(f"--milestones {given} count epochs, so all lie in the first one: {advice}.")
+
+
+def check_lora(config: Config) -> None:
+    """Refuse LoRA for a built-in network without trained weights. A user's code may load some itself."""
+    is_built_in = config.model in NETWORKS and not is_of_user(NETWORKS, config.model)
+    if config.trainable == "lora" and is_built_in and not (config.pretrained or config.weights):
+        raise UsageError(
+            f"--trainable lora would freeze the random weights of {config.model}: remove the flag, add --weights, or "
+            "use --model hf:NAME."
+        )
