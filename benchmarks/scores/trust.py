@@ -21,9 +21,11 @@ from collections.abc import Sequence
 from functools import partial
 from pathlib import Path
 from typing import Any
+from unittest.mock import patch
 
 from torch import nn
 
+from decentralized.attribution import cascade
 from decentralized.attribution.if_variants import UNRELIABLE, compute_gradient_ratio
 from decentralized.attribution.method import weigh_workers
 from decentralized.benchmarks.harness import POSITIVE, FurtherOptions, Report, benchmark, option
@@ -178,6 +180,7 @@ def tells(line: dict[str, Any], fractions: Sequence[float]) -> bool:
     return set(map(str, fractions)) <= line["lds"].keys()
 
 
+@patch.object(cascade, "check_possible", lambda *_, **__: None)  # to measure the scores that the product refuses
 def measured(
     name: str, seed: int, rest: list[str], folder: Path, fractions: Sequence[float], is_full: bool = True
 ) -> dict[str, Any]:

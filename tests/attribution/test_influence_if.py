@@ -353,6 +353,7 @@ def test_without_pydvl_a_line_says_what_to_install(tmp_path, capsys, monkeypatch
 def test_scores_that_were_stored_before_the_flag_are_still_those_of_the_own_backend():
     job = SimpleNamespace(identity={"digest": "x"})
     run = SimpleNamespace(job=job, rounds=3)
-    stages = (Stage1(PruningConfig(if_backend=name), None, None, job, run, {}, "y") for name in ("own", "pydvl"))
+    configs = (PruningConfig(if_backend=name, worker_weights="samples") for name in ("own", "pydvl"))
+    stages = (Stage1(config, None, None, job, run, {}, "y") for config in configs)
     own, pydvl = (list_score_settings(stage1, "if")["options"] for stage1 in stages)
     assert own == {"target": "nodes"} and pydvl == {"target": "nodes", "if_backend": "pydvl"}

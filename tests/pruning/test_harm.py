@@ -120,6 +120,7 @@ def test_the_draws_of_signs_are_not_all_held():
 @pytest.mark.filterwarnings("ignore:scores of 'if'")
 @pytest.mark.parametrize("flags, folds", [("", 143), ("--val_fraction 0.5 --class_weights balanced", 200)])
 def test_the_folds_add_up_to_if_on_the_loss_whatever_the_objective(tmp_path, flags, folds):
+    flags += " --worker_weights samples"
     by_error, by_loss = (
         open_stage1(parse(PruningConfig, arguments(tmp_path, *flags.split(), "--objective", name), ""))
         for name in ("error", "loss")
