@@ -328,7 +328,7 @@ def test_pydvl_gives_the_same_scores():
     torch.testing.assert_close(score_with_pydvl(layer, DAMPING), expected_n, rtol=1e-8, atol=1e-14)
     assert torch.get_default_dtype() == torch.float32
     for unknown in ({"train_curvatures": layer.train_features}, {"train_weights": torch.full((60,), 2.0)}):
-        with pytest.raises(UsageError, match="only cross-entropy without class weights"):
+        with pytest.raises(UsageError, match="only the plain cross-entropy"):
             score_with_pydvl(last_layer(**unknown), DAMPING)
 
 
