@@ -185,11 +185,12 @@ def test_a_run_with_shared_batch_norm_gives_its_verdict_on_workers_and_its_stage
         shutil.rmtree(run / folder)
     for path in run.glob("workers.*"):
         path.unlink()
-    own = ["--model", "tests/released/network.py:build", "--no-control"]
+    own = ["--model", "tests/released/network.py:build", "--no-control", "--score_formula", "published"]
     assert main_pruned.main([*words[2:], *own, "--stage1_dir", str(run), *flags.split()]) == 0
     pd.testing.assert_frame_equal(pd.read_csv(run / "workers.csv"), then, atol=1e-3)
     assert then.worker[then.is_harmful].tolist() == load(run / "stage1/corruption.json")["bad_workers"]
-    torch.testing.assert_close(rows(run / stage), rows(STORED / "abdf58b/shared" / stage), rtol=0, atol=1e-3)
+    again = run / stage.replace("_if_", "_if_published_")
+    torch.testing.assert_close(rows(again), rows(STORED / "abdf58b/shared" / stage), rtol=0, atol=1e-3)
 
 
 def test_a_refitted_model_opens_and_predicts(copied):
@@ -230,8 +231,9 @@ def test_a_run_is_scored_by_if_as_it_was(copied, name):
     run, _ = copied(name)
     then = read_scores(run / "influence/if.zarr")["scores"]
     shutil.rmtree(run / "influence")
-    dl.open(run).scores("if")
-    now = read_scores(run / "influence/if.zarr")["scores"]
+    dl.open(run).scores("if", score_formula="published")
+    [path] = run.glob("influence/if*.zarr")
+    now = read_scores(path)["scores"]
     np.testing.assert_allclose(now, then, rtol=1e-3, atol=1e-3 * np.abs(then).max())
 
 

@@ -198,7 +198,8 @@ def test_stored_scores_are_read_though_the_run_cannot_go_on(copied):
 def test_a_run_of_the_last_release_goes_on_after_one_replay(copied, monkeypatch):
     run, words = copied("9de65e4/influential")
     stored = read_files(run / "influence/if.zarr")
-    assert main_pruned.main([*words, "--pruning_algorithm", "if", "--train_ratio", "0.9", "--no-control"]) == 0
+    flags = "--pruning_algorithm if --score_formula published --train_ratio 0.9 --no-control".split()
+    assert main_pruned.main([*words, *flags]) == 0
     assert [path.name for path in run.glob("influence/if*.zarr")] == ["if.zarr"]
     assert read_files(run / "influence/if.zarr") == stored
     monkeypatch.setattr(same_run, "replay_rows", None)

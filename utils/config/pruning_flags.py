@@ -112,7 +112,9 @@ DELETE = When(
     lambda c: _asks_for_published(c, "delete"),
     "it needs the method delete (--pruning_algorithm delete), and another value or --score_formula published",
 )
-FORMULA = When(lambda c: bool(_methods(c) & {"if", *WITH_TWO_FORMULAS}), "it needs the method if, dice or delete")
+FORMULA = When(
+    lambda c: bool(c.drop_workers or _methods(c) & {"if", *WITH_TWO_FORMULAS}), "it needs the method if, dice or delete"
+)
 IF = When(lambda c: _uses(c, "if"), "it needs the method if (--pruning_algorithm if)")
 OBJECTIVE = When(
     lambda c: c.audit or bool(_methods(c) - {"random", "noprune", None}),
