@@ -201,7 +201,8 @@ def list_masked_items(config: Config, own: OwnSamples, team: Team) -> list[str]:
         items.append("the sums that ridge regression needs")
     if team.terms.has_scores:
         items.append(
-            "with 'score', your validation loss, its gradient, and the norms of that gradient and of your scores"
+            "with 'score', your validation loss, its gradient, the norms of that gradient and of your scores, and "
+            "whether second derivatives are wrong"
         )
     return items
 

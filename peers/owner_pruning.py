@@ -61,7 +61,7 @@ from decentralized.peers.pruning.validation_folds import (
     describe_validation,
     is_hidden,
 )
-from decentralized.peers.upgrade import is_older_team
+from decentralized.peers.upgrade import sums_further_checks
 from decentralized.pruning.rules.kept_counts import describe_true_share
 from decentralized.scoring.judge_features import check_judged_data
 from decentralized.scoring.known_judges import find_entry
@@ -236,7 +236,7 @@ def run_pruning(owner: OwnerRun, pruning: Pruning, requests: Mapping[int, Reques
         verdict.notes.extend(selection.harmful_owners)
     if trainings and (own_epochs := trainings[0].course.epochs) is not None:
         verdict = dataclasses.replace(verdict, epochs=[epochs, own_epochs])
-    if trainings and pruning.share == AUTO and not pruning.is_cleaning and not is_older_team(pool.team_format):
+    if trainings and pruning.share == AUTO and not pruning.is_cleaning and sums_further_checks(pool.team_format):
         losses = check_for_fallback(job, models, validation.sizes_N[pool.post.me], pool)
         verdict = dataclasses.replace(verdict, validation_losses=losses)
     if verdict.has_new_model:  # stage 1 has shown that a file of this network gives the tested answers

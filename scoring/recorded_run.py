@@ -22,6 +22,7 @@ import torch
 from torch import Tensor
 
 from decentralized.attribution.adjoint import differentiate_adam_step
+from decentralized.attribution.lazy_rows import LazyRows
 from decentralized.attribution.method import average_rows, weigh_workers
 from decentralized.attribution.trajectory import AdamStep, LastLayer, Sent, Step, StepAdjoint
 from decentralized.data.core.batches import Samples
@@ -543,15 +544,23 @@ class RecordedRun:
             if features_mF is None:
                 raise UsageError("the network does not call its last linear layer with inputs of one shape.")
             features_mF = features_mF.to(self.device, copy=True)
-            return features_mF, outputs_mC.double(), samples.targets_n[send(ids_m, self.device)]
+            return features_mF, outputs_mC, samples.targets_n[send(ids_m, self.device)]
 
         train_mF, train_mC, targets_m = of(samples, self.job.train_ids)
         trained = self.job.trained_samples
-        train_mC = trained.adjust(train_mC, send(self.job.train_ids, self.device))
+        ids_m = send(self.job.train_ids, self.device)
         val_vF, val_vC, targets_v = of(self.objective_samples, self.val_ids)
+        val_vC = val_vC.double()
+
+        def read_outputs(rows: slice | Tensor) -> Tensor:
+            return trained.adjust(train_mC[rows].double(), ids_m[rows])
+
+        residuals_mC = LazyRows(train_mC.shape, lambda rows: task.residuals(read_outputs(rows), targets_m[rows]))
+        is_softmax = task.one_class and task.num_outputs > 2  # which has no curvature by output
+        curvatures_mC = None if is_softmax else task.curvatures(read_outputs(slice(None)), targets_m)
         return LastLayer(
-            layer, train_mF, targets_m, val_vF, targets_v, task.curvatures(train_mC, targets_m),
-            task.residuals(train_mC, targets_m), objective.residuals(val_vC, targets_v),
+            layer, train_mF, targets_m, val_vF, targets_v, curvatures_mC,
+            residuals_mC, objective.residuals(val_vC, targets_v),
             task.weights(targets_m), objective.weigh(val_vC, targets_v),
             task.has_own_loss or trained.adjustment is not None,
             self.layer_fits.setdefault(tuple(weights_N.tolist()), {}),

@@ -32,7 +32,7 @@ from torch.nn.utils.rnn import pad_sequence
 from decentralized.data.core.batches import PADDING, Samples
 from decentralized.networks.fine_tuning import limit_batch
 from decentralized.networks.kernels import differentiable_kernels
-from decentralized.utils.errors import UsageError
+from decentralized.utils.errors import UsageError, WrongScores
 from decentralized.utils.process import devices
 from decentralized.utils.process.devices import send
 from decentralized.workers.engines.batch_statistics import Call, average_calls, collect_calls
@@ -537,6 +537,9 @@ class Derivatives:
         result_QND[..., P:] = statistics_QNS
         products_QNB = torch.zeros(Q, *ids_NB.shape, dtype=rows_ND.dtype, device=rows_ND.device)
         stepped_N = torch.zeros(len(rows_ND), dtype=torch.bool)
+        chunks = self._divide(len(rows_ND), workers)
+        if self._product is None and chunks:  # which also refuses wrong second derivatives
+            self._product = self._trusted(rows_ND[chunks[0]], self.fleet.batch(chunks[0], schedule))
 
         def run(chunk: list[int]) -> None:
             batch = self.fleet.batch(chunk, schedule)
@@ -545,7 +548,7 @@ class Derivatives:
             products_QNB[:, chunk, : products_QnB.shape[2]] = products_QnB
             stepped_N[chunk] = True
 
-        self.engine.map(run, self._divide(len(rows_ND), workers))
+        self.engine.map(run, chunks)
         ids_NB = ids_NB.masked_fill(~stepped_N[:, None], PADDING)
         return result_QND, products_QNB, send(ids_NB, rows_ND.device)
 
@@ -690,7 +693,7 @@ class Derivatives:
         return self._by_double_backward
 
     def _compare(self, row_1D: Tensor, direction_1P: Tensor, few: Batch) -> None:
-        """Warn where the double backward is not what finite differences of the gradient are. Where these depend on
+        """Refuse a double backward that is not what finite differences of the gradient are. Where these depend on
         their step, as at a kink, they tell nothing."""
 
         def gradient(step: float) -> Tensor:
@@ -708,11 +711,9 @@ class Derivatives:
         down = down[: len(self.layout.parameters)]
         error = ((torch.cat([one.flatten() for one in down]) - near).norm() / near.norm()).item()
         if error > WRONG and (near - far).norm() < WRONG / 10 * near.norm():
-            warnings.warn(
-                "scores of this network may be wrong: second derivatives differ from finite differences by "
-                f"{100 * error:.0f} %, probably due to a layer whose second derivative is wrong in PyTorch. Rewrite "
-                "that layer with basic operators, or use --pruning_algorithm if",
-                stacklevel=2,
+            raise WrongScores(
+                f"the second derivatives of this network differ from finite differences by {100 * error:.0f} %, so its "
+                "scores would be wrong: use another method, or rewrite unusual layers with basic operators."
             )
 
 

@@ -29,7 +29,7 @@ from decentralized.peers.exchange.pools import Pool
 from decentralized.peers.learning.own_results import pool_recognized, prepare_own_check
 from decentralized.peers.pruning.pruning_request import Pruning
 from decentralized.peers.pruning.team_influence import TeamInfluence
-from decentralized.peers.upgrade import is_older_team, list_share_notes
+from decentralized.peers.upgrade import list_share_notes, sums_further_checks
 from decentralized.pruning.choosing.sample_table import add_check, add_harm, add_sizes, tabulate_scores
 from decentralized.pruning.choosing.stored_harm import describe_few_steps
 from decentralized.pruning.rules import triage
@@ -100,7 +100,7 @@ def select_own_samples(
 
     # 2. The test says how many of this owner's samples harm and help. The method's scores say which.
     run = prepare_own_check(stage1, model_1D, pool, others)
-    is_picked = not is_older_team(pool.team_format) and pool.count([[int(has_picked_checks(run))]])[0] > 0
+    is_picked = sums_further_checks(pool.team_format) and pool.count([[int(has_picked_checks(run))]])[0] > 0
     if is_picked:  # against such samples, right labels look harmful
         is_tested_m[:] = False
         notes.append("no sample counts as harmful, because some owner's trusted samples seem picked by hand")

@@ -33,6 +33,7 @@ from decentralized.storage.sentences import (
     describe_left_out_models,
     describe_model_difference,
 )
+from decentralized.training.core.attack_advice import advise_against_attack
 from decentralized.training.core.meaning import Meaning
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.measuring import simple_models
@@ -203,6 +204,8 @@ def save_result(
         summary["isolated"] = sorted(fleet.isolated)
     if job.byzantine is not None:
         summary["byzantine"] = {"workers": list(job.byzantine.workers), "attack": job.byzantine.attack}
+    if remedy := advise_against_attack(job):
+        summary["attack_remedy"] = remedy
     save_alone_tests(job, fleet, RunFolder(run_dir), is_lead)
     if not is_lead:
         return summary

@@ -13,6 +13,7 @@ import torch
 
 from decentralized.storage.folder_reader import RunFolder
 from decentralized.storage.run_files import write_json
+from decentralized.training.core.attack_advice import advise_against_attack
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.protocols import Round, check_algorithm
 from decentralized.utils.config.pruning_flags import PruningConfig
@@ -91,7 +92,9 @@ def advise_after_failure(job: Job) -> Iterator[None]:
         yield
     except WorkerFailed as error:
         remedies = [str(error).removesuffix(".")]
-        if not job.config.warmup_step:
+        if defence := advise_against_attack(job):  # the attack is the likelier cause
+            remedies = [f"{remedies[0].removesuffix(': lower --lr')}: use {defence}"]
+        elif not job.config.warmup_step:
             remedies.append("add --warmup_step")
         if may_isolate(job):
             remedies.append("continue without the worker with --on_bad_worker isolate")

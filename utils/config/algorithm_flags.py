@@ -246,8 +246,8 @@ class FaultFlags:
     aggregation: str = flag(
         "mean", help="how a worker combines its neighbours' parameters with its own. 'mean' is the weighted average. "
         "'median' and 'trimmed_mean' ignore extreme values of each parameter, and 'clipped' limits how far a neighbour "
-        "can move the model. These three tolerate a minority of bad neighbours, but cannot protect a worker between "
-        "two bad neighbours on a ring", choices=AGGREGATIONS, when=SEVERAL,
+        "can move the model. The median tolerates a minority of bad neighbours, and 'trimmed_mean' a third. No rule "
+        "protects a worker between two bad neighbours on a ring", choices=AGGREGATIONS, when=SEVERAL,
     )
     byzantine: str | None = flag(
         None, help="simulate an attack in which COUNT workers send corrupted parameters, as in 2:sign_flip, 2:noise or "

@@ -186,7 +186,7 @@ EXAMPLES: dict[str, list[tuple[str, str]]] = {
         ("--no-control --train_ratio 1", "--no-control --train_ratio 0.9"),
         ("--no-control --audit", "--no-control --audit --pruning_algorithm if"),
     ],
-    "score_formula": [("--score_formula published", "--score_formula published --pruning_algorithm dice")],
+    "score_formula": [("--score_formula published --pruning_algorithm kfac", "--score_formula published")],
     "check_with": [("--check_with hf:a --audit", "--check_with hf:a --wrong_labels drop")],
     "distill": [("--distill --audit", "--distill")],
     "prune_scope": [("--prune_scope global --audit", "--prune_scope global")],
