@@ -21,7 +21,7 @@ from typing import Any, Protocol
 from decentralized.storage.folder_reader import RunFolder
 from decentralized.storage.formats import FORMAT
 from decentralized.storage.recorded_columns import add_recorded_reading
-from decentralized.storage.upgrade import is_older, read_run_config
+from decentralized.storage.upgrade import has_full_last_round, is_older, read_run_config
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.protocols import has_whole_rounds
 from decentralized.utils.args import Config
@@ -33,7 +33,6 @@ from decentralized.utils.process.shell_words import quote_word
 FIRST_CONTINUED = 17
 FIRST_WITH_REMEDIES = 19
 FIRST_ALIKE = 18  # from this format on, --amp and prunings are as in this version
-LAST_WITH_FULL_ROUNDS = 18
 LAST_WITH_RULES = 18  # up to this format, the reading of tables and texts named the format
 WARNING = "warning: "
 CHANGED_DEFAULTS = (
@@ -80,7 +79,7 @@ def check_rounds_go_on(job: Job, stage: RunFolder) -> None:
         return
     if job.engine.sharing is not None:
         reason = "whose messages held each owner's own statistics of BatchNorm"
-    elif record["format"] <= LAST_WITH_FULL_ROUNDS and not has_whole_rounds(job):
+    elif has_full_last_round(record) and not has_whole_rounds(job):
         reason = "whose last round went beyond --epochs"
     else:
         return

@@ -56,6 +56,11 @@ def is_older(record: Mapping[str, Any]) -> bool:
     return isinstance(record.get("format"), int) and record["format"] < FORMAT
 
 
+def has_full_last_round(record: Mapping[str, Any]) -> bool:
+    """Return whether the version of an upgraded record made a full last round, even if that went beyond --epochs."""
+    return is_older(record) and record["format"] <= 18
+
+
 def upgrade_settings(stored: Mapping[str, Any], run_format: int) -> Json:
     """Return the settings under which this version would make the same run."""
     settings = {name: value for name, value in stored.items() if name not in ("rules", "tensorboard", "model_A")}

@@ -20,7 +20,7 @@ from decentralized.storage.folder_reader import RunFolder
 from decentralized.storage.formats import FORMAT
 from decentralized.storage.provenance import provenance
 from decentralized.storage.run_files import read_record, write_json
-from decentralized.storage.upgrade import is_older, read_run_config, upgrade_record
+from decentralized.storage.upgrade import has_full_last_round, is_older, read_run_config, upgrade_record
 from decentralized.training.core.run_identity import Identity, announce_older_record
 from decentralized.training.storage.resolve import resolve_config
 from decentralized.training.storage.run_folder import find_run_folder, lock_run_folder
@@ -92,7 +92,8 @@ def begin_results(config: Config, folder: Path, identity: Identity, has_whole_ro
     if config.overwrite and any(replaced.rglob(RunFolder.config_path.name)):
         shutil.rmtree(replaced)
     if RunFolder(folder).has_run:
-        if not has_whole_rounds and is_older(read_run_config(RunFolder(folder).config_path)):
+        record = read_run_config(RunFolder(folder).config_path)
+        if not has_whole_rounds and has_full_last_round(record):
             raise refuse_older_results(folder, "this version ends the last round at --epochs")
         return match_results(folder, identity)
     announce_older_record(config)
