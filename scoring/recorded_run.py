@@ -10,7 +10,6 @@ Legend: N workers, P trainable floats, D floats a row, T local steps, n samples.
 from __future__ import annotations
 
 import contextlib
-import warnings
 from bisect import bisect_right
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import replace
@@ -37,7 +36,7 @@ from decentralized.training.protocols import check_differentiable, count_epochs,
 from decentralized.training.storage import checkpoint
 from decentralized.training.storage.kept_models import choose_rounds, read_model
 from decentralized.training.storage.same_run import MOST_DRIFT, measure_drift
-from decentralized.utils.errors import UsageError
+from decentralized.utils.errors import UsageError, WrongScores
 from decentralized.utils.process.devices import is_accelerator, send
 from decentralized.utils.process.progress import Progress, ignored
 from decentralized.utils.random import uniform
@@ -194,11 +193,12 @@ class RecordedRun:
             end_round(self.fleet, step.round)
         self._replayed(self._now)
         self._now += 1
-        if done := self._checked_rounds.pop(self._now, None):
+        if done := self._checked_rounds.get(self._now):
             self._compare_with_stored(done)
+            del self._checked_rounds[self._now]  # only now: the next method would miss it too
 
     def _compare_with_stored(self, done: int) -> None:
-        """Warn once if the replay has missed the final rows, or a model that the training has kept."""
+        """Raise :class:`WrongScores` if the replay has missed the final rows, or a model that the training has kept."""
         if done == self.rounds:
             stored_RD, replayed_RD = self._final, self.fleet.rows_RD
         else:
@@ -207,12 +207,10 @@ class RecordedRun:
             return
         drift = measure_drift(stored_RD.cpu()[:, : self.P], replayed_RD.cpu()[:, : self.P])
         if not drift <= MOST_DRIFT:
-            self._checked_rounds.clear()
-            warnings.warn(
-                f"the replay differs from the stored run by {100 * drift:.2g} % after round {done}, so the scores "
-                "describe another training: score with the run's own device and engine, train with --deterministic, or "
-                "use --pruning_algorithm if",
-                stacklevel=2,
+            raise WrongScores(
+                f"the replay differs from the stored run by {100 * drift:.2g} % after round {done}, so its scores "
+                "would describe another training: score with the run's own device and engine, train with "
+                "--deterministic, or use --pruning_algorithm if."
             )
 
     def finish_replay(self) -> None:

@@ -205,13 +205,14 @@ def test_the_memory_of_the_whole_command_is_checked_first(tmp_path):
 
 @pytest.mark.parametrize("method", ["delete", "cascade"])
 @in_own_process
-def test_a_replay_that_drifts_says_so(method, tmp_path):
+def test_a_replay_that_drifts_is_refused(method, tmp_path):
     step = Fleet.step
     with stand_in():
         assert call(main, tmp_path, "--patience 9")[0] == 0  # which keeps only its last state
         with mock.patch.object(Fleet, "step", lambda fleet, steps, lr, *more: step(fleet, steps, 1.1 * lr, *more)):
             code, said = call(main_pruned, tmp_path, f"--patience 9 --stage 1 --pruning_algorithm {method}")
-    assert code == 0 and said.count("the replay differs from the stored run") == 1
+    assert code == 2 and said.count("the replay differs from the stored run") == 1
+    assert not list(tmp_path.rglob("*.zarr"))
 
 
 @in_own_process
