@@ -59,6 +59,8 @@ def share_defaults(command: type[Config], cells: Sequence[Flags]) -> list[dict[s
             for k, own_defaults in zip(group, defaults, strict=True):
                 if name in own_defaults:
                     shared[k][name] = value
+                    if name == "epochs" and own_defaults.get("keep_best"):  # the user has not given this length
+                        shared[k]["keep_best"] = True
     return shared
 
 

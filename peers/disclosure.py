@@ -186,6 +186,8 @@ def list_masked_items(config: Config, own: OwnSamples, team: Team) -> list[str]:
         items.append("whether each column varies")
     elif own.arrays.pictures:
         items.append("histograms of pixels")
+    if config.ends_at_best:
+        items.append("the loss and hits on your validation samples at some rounds, to find the best one")
     items.append("the result on your test samples")
     if own.arrays.task.one_class:
         items.append("how many held-out samples of each class you have, and how many of them the model recognizes")
@@ -258,9 +260,9 @@ def estimate_rounds(job: TeamJob, fleet: PeerFleet, is_scored: bool) -> Traffic:
             journal += max(BLOCK, row_bytes * len(fleet.block_of(matrix.shape[0])))
             receivers |= sends.keys()
     scale = rounds / planned_rounds
-    if not is_scored:  # the journal reaches back only to the last checkpoints
-        return Traffic(sent * scale, journal, sorted(receivers))
     snapshots = rounds // snapshot_interval(rounds) * count_bytes(fleet)
+    if not is_scored:  # the journal reaches back only to the last checkpoints
+        return Traffic(sent * scale, journal + (snapshots if job.config.ends_at_best else 0), sorted(receivers))
     return Traffic(sent * scale, 2 * journal * scale + snapshots, sorted(receivers))  # forwards and backwards
 
 

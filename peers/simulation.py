@@ -21,6 +21,7 @@ from decentralized.peers.agreement.own_samples import KINDS
 from decentralized.peers.agreement.previous_run import name_digest_file, write_digests
 from decentralized.peers.exchange.masked_rounds import MaskedFleet
 from decentralized.peers.exchange.pools import LocalPool
+from decentralized.peers.learning.best_round import agree_on_round, list_candidates, sum_validation
 from decentralized.peers.learning.old_model import compare_with_old_model
 from decentralized.peers.learning.own_rounds import count_rounds
 from decentralized.peers.learning.team_job import TeamJob, build_team_job
@@ -76,10 +77,17 @@ def simulate_team(team: Team, paths: Sequence[str], choices: Choices, folder: Pa
         job.fleet_kind = partial(MaskedFleet, pool=pool)
     fleet = job.make_fleet()
     rounds = count_rounds(job)
+    candidates = list_candidates(job)
+    states = {}
     with bar(rounds, f"{job.config.protocol}, simulated", "round", job.config.quiet) as ticks:
         for event in itertools.islice(load_team_protocol(job, pool).run(fleet, job), rounds):
             list_mean_loss(event)  # refuses a loss that is not finite
             ticks.update()
+            if event.done in candidates:
+                states[event.done] = fleet.copied()
+    if states:
+        sums = [sum_validation(job, state.rows_RD) for state in states.values()]
+        fleet.put_back(states[agree_on_round(job, sums, pool)])
     ending = finish_run(job, fleet, pool)
     is_scored = team.terms.has_scores and find_derivative_obstacle(job.config) is None
     old_model = []

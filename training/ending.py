@@ -1,4 +1,4 @@
-"""End a run: go back to its best round if it stopped early, test its models, and fit personal models.
+"""End a run: go back to its best round if it has looked for one, test its models, and fit personal models.
 
 Legend: N workers, D floats a row.
 """
@@ -48,6 +48,7 @@ class Trainer(Protocol):
     run_dir: Path
     notes: dict[str, Any]
     done: int
+    stop_after: int
     lead: bool
     shared: bool
     stopped: bool
@@ -68,7 +69,7 @@ class Trainer(Protocol):
 
 def end_run(trainer: Trainer, models: FinalModels | None, notes: Mapping[str, Any]) -> RunEnd:
     """Go to the state that the run ends with, and test its models."""
-    rounds_trained = trainer.done
+    rounds_trained = trainer.done if trainer.sees_all_workers else trainer.stop_after  # an owner has gone back already
     _return_to_best(trainer)
     models = models or _choose_models(trainer)
     if trainer.sees_all_workers:

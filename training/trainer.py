@@ -93,7 +93,10 @@ class Trainer:
         if is_finished is None:
             is_finished = self.participants.run_on_lead(lambda: is_run_finished(run_dir, self.stop_after))
         self.is_finished = is_finished
-        self.snapshot_every = checkpoint.snapshot_interval(self.rounds) if snapshots else None
+        # Real owners find their best round together, among their snapshots (peers/learning/best_round.py).
+        self.seeks_best = self.sees_all_workers and (self.config.patience > 0 or self.config.ends_at_best)
+        has_snapshots = snapshots or (self.config.ends_at_best and not self.seeks_best)
+        self.snapshot_every = checkpoint.snapshot_interval(self.rounds) if has_snapshots else None
         self.fleet: Fleet = self.participants.make_fleet(job)
         self.stopping = EarlyStopping(evaluation_plan.count_patience(job, self.protocol), self.config.min_delta)
         self.shared = self.protocol.shared
@@ -116,6 +119,7 @@ class Trainer:
         self.resumed = False
         self.stopped = False
         self._best_kept = 0  # the best round of the newest checkpoint
+        self._best_accuracy = 0.0  # on the validation samples, in the best round
         self._saved = 0  # the round of the newest checkpoint that is on the disk
         self._before: dict[str, Tensor] = {}  # the state before the round that is evaluated next, where it is needed
         self._losses = []
@@ -180,7 +184,7 @@ class Trainer:
         """Measure, tell observers a line of metrics, and decide about stopping."""
         self.fleet.restack()
         validate = self._validate_all_models if self.sees_all_workers else self._validate_own_model
-        loss, results = validate()
+        of_result, results = validate()
         line = {
             "round": self.done,
             "epoch": self.epochs,
@@ -195,9 +199,17 @@ class Trainer:
         for observer in self.observers:
             observer.evaluation(line)
         self._losses = []
-        if self.done > 0:
-            loss = self.participants.share(loss)
-            self.stopped = self.stopping.update(loss, self.done if self.config.patience else 0)
+        if self.done > 0 and self.seeks_best:
+            self._note_best_round(*self.participants.share([of_result["loss"], of_result.get("accuracy", 0.0)]))
+
+    def _note_best_round(self, loss: float, accuracy: float) -> None:
+        """Decide whether this round is the best one so far, and whether ``--patience`` stops the run."""
+        self.stopped = self.stopping.update(loss, self.done)
+        if self.config.ends_at_best and self.done == self.stop_after and self.stopping.best is not None:
+            if not best_round.is_worth_returning(self.stopping.best, self._best_accuracy, loss, accuracy):
+                self.stopping.best, self.stopping.best_round = loss, self.done
+        if self.stopping.best_round == self.done:
+            self._best_accuracy = accuracy
 
     def train(self) -> dict[str, Any]:
         """Train the whole run, and return its summary."""
@@ -254,7 +266,9 @@ class Trainer:
         self._losses = state["losses"]
         self.fleet.isolated = set(state["isolated"])
         self.job.decisions.update(state.get("decisions", {}))
-        self.stopping.load_state_dict(state["early_stopping"])
+        if self.seeks_best:  # a run that got more epochs may have ceased to
+            self.stopping.load_state_dict(state["early_stopping"])
+            self._best_accuracy = state.get("best_accuracy", 0.0)
         self._best_kept = self.stopping.best_round
         if BEST_ROUND in self.job.decisions and not self.is_finished:  # it had ended there, and got more epochs
             best_round.restore_state_before(self.fleet, stored)
@@ -270,7 +284,7 @@ class Trainer:
     def _keep_state_before(self) -> None:
         """Copy the state where the next round may become the best one, and then has to be averaged."""
         is_evaluated = (self.done + 1) % self.evaluations.every == 0 or self.done + 1 == self.stop_after
-        is_needed = is_evaluated and best_round.is_averaged_at_best(self.job)
+        is_needed = is_evaluated and self.seeks_best and best_round.is_averaged_at_best(self.job)
         self._before = best_round.copy_state_before(self.fleet) if is_needed else {}
 
     def _may_end_round(self, begun: float, first: int) -> bool:
@@ -288,15 +302,15 @@ class Trainer:
                 say(told)
         return soon
 
-    def _validate_all_models(self) -> tuple[float, dict[str, Any]]:
-        """Return the validation loss of the run's result, and the entries of a line of metrics for all models."""
+    def _validate_all_models(self) -> tuple[dict[str, float], dict[str, Any]]:
+        """Return the validation results of the run's model, and the entries of a line of metrics for all models."""
         has_curve = len(self._curve_ids) > 0
         of_workers, of_result = self.measure(
             self.job.samples, self.job.val_ids, self.evaluations.of_workers, has_curve=has_curve
         )
         curve = {"consensus_test_loss": of_result.pop("curve")} if has_curve else {}  # only drawn: it decides nothing
         counted_N = self.fleet.counted()
-        return of_result["loss"], {
+        return of_result, {
             **{f"val_{name}": value_N[counted_N].mean().item() for name, value_N in of_workers.items()},
             **{f"worker_val_{name}": value_N.tolist() for name, value_N in of_workers.items()},
             **{f"consensus_val_{name}": value for name, value in of_result.items() if self.has_consensus},
@@ -304,10 +318,11 @@ class Trainer:
             **curve,
         }
 
-    def _validate_own_model(self) -> tuple[float, dict[str, Any]]:
-        """Return the validation loss of a real owner's model, and the entries of a line of metrics for that model."""
+    def _validate_own_model(self) -> tuple[dict[str, float], dict[str, Any]]:
+        """Return the validation results of a real owner's model, and the entries of a line of metrics for it."""
         results = self.fleet.evaluate(self.job.samples, self.job.val_ids, self.fleet.rows_RD)
-        return results["loss"].item(), {f"val_{name}": value_1.item() for name, value_1 in results.items()}
+        of_model = {name: value_1.item() for name, value_1 in results.items()}
+        return of_model, {f"val_{name}": value for name, value in of_model.items()}
 
     def count_costs(self, event: Round) -> None:
         """Add the costs of a round to the totals."""
@@ -383,6 +398,7 @@ class Trainer:
             "losses": self._losses,
             "isolated": sorted(self.fleet.isolated),
             "early_stopping": self.stopping.state_dict(),
+            "best_accuracy": self._best_accuracy,
             "decisions": self.job.decisions,
             **self.participants.record_state(),
         }
@@ -418,12 +434,12 @@ class Trainer:
 
         def write() -> None:
             checkpoint.make_canonical(self.fleet, tensors)
+            if is_snapshot:  # before the checkpoint, after which this round is not made again
+                checkpoint.write(self.run_dir / checkpoint.TRAJECTORY, snapshot, None, *part, wait)
             whole = dataclasses.replace(snapshot, tensors=tensors | (more or {}), state=state)
             checkpoint.write(self.run_dir / folder, whole, keep, *part, wait, best)
             if folder == checkpoint.FOLDER:
                 self._saved = snapshot.round
-            if is_snapshot:
-                checkpoint.write(self.run_dir / checkpoint.TRAJECTORY, snapshot, None, *part, wait)
 
         self._writes.put(write)
 
@@ -443,10 +459,11 @@ class Trainer:
             observer.end(end.summarize(self.job))  # before there is a summary.json: a run that has one is not continued
         summary = save_result(self.job, self.fleet, end, self.run_dir, self.lead, ending.list_personal_owners(self))
         if self.lead:  # a run with a summary.json never goes back to an earlier state
+            last = self.done if self.sees_all_workers else end.rounds_trained  # --without ends a team's run anew
             for folder in (checkpoint.FOLDER, checkpoint.TRAJECTORY):
-                checkpoint.delete_after(self.run_dir / folder, self.done)
-            checkpoint.delete_before(self.run_dir / checkpoint.FOLDER, self.done)
-            kept_models.delete_unused_models(self.run_dir, self.done)
+                checkpoint.delete_after(self.run_dir / folder, last)
+            checkpoint.delete_before(self.run_dir / checkpoint.FOLDER, last)
+            kept_models.delete_unused_models(self.run_dir, last)
         return summary
 
 
@@ -467,8 +484,8 @@ def train(
     - ``notes``: further entries for config.json.
     - ``observers``: objects that receive the run's events, in addition to those that the flags ask for.
 
-    With ``--patience``, the run ends with the state after its best round. ``rounds`` in the summary, the final
-    checkpoint, the model and all metrics refer to that state. The costs cover all ``rounds_trained``.
+    With ``--patience`` or ``--keep_best``, the run ends with the state after its best round. ``rounds`` in the summary,
+    the final checkpoint, the model and all metrics refer to that state. The costs cover all ``rounds_trained``.
 
     The function writes config.json, partition.npz, topology.json, labels.npz, sources.txt, metrics.jsonl, checkpoints/,
     models/, model.safetensors (the averaged model), predictions.npz, confusion.npz and summary.json. If the workers

@@ -11,8 +11,10 @@ from __future__ import annotations
 
 import dataclasses
 import statistics
+import tempfile
 from collections import defaultdict
 from collections.abc import Iterator
+from pathlib import Path
 
 import torch
 from torch import Tensor
@@ -31,6 +33,7 @@ from decentralized.scoring.stage1 import Stage1
 from decentralized.storage.run_result import Metric
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.protocols import load_protocol
+from decentralized.training.trainer import train
 from decentralized.utils.config.pruning_flags import PruningConfig
 
 DEFAULT_SHARE = float(PruningConfig.train_ratio)
@@ -84,13 +87,15 @@ def select_without_scores(stage1: Stage1, share: float) -> Tensor:
 
 
 def retrain(stage1: Stage1, ids: Tensor) -> float:
-    """Return the test metric of the model of a stage 2 on these samples, which is neither evaluated on its way nor
-    stored."""
+    """Return the test metric of the model of a stage 2 on these samples, which is not stored."""
     return train_and_test(stage1.job_on(ids))
 
 
 def train_and_test(job: Job) -> float:
     """Carry out all rounds of a job, and return the test metric of its model."""
+    if job.config.ends_at_best:  # which needs evaluations and checkpoints
+        with tempfile.TemporaryDirectory() as folder:
+            return float(train(job, Path(folder, "stage2_retrained"))[f"test_{job.dataset.task.metric.name}"])
     fleet, protocol = job.make_fleet(), load_protocol(job.config)
     protocol.start(fleet, job)
     for _ in protocol.run(fleet, job):

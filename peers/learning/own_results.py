@@ -29,7 +29,7 @@ from decentralized.storage.folder_reader import RunFolder
 from decentralized.storage.run_files import read_predictions
 from decentralized.storage.score_files import describe_weights
 from decentralized.training.measuring.final_result import FEWEST_TO_COMPARE, measure_lead
-from decentralized.training.storage.kept_models import choose_rounds, read_model
+from decentralized.training.storage.kept_models import read_model
 from decentralized.training.train_alone import guard_baseline
 from decentralized.training.trainer import Trainer, train
 from decentralized.utils.errors import UsageError
@@ -81,7 +81,8 @@ def prepare_own_check(
 ) -> CheckedRun:
     """Return what :func:`make_check` needs of an owner's finished training."""
     job = trainer.job
-    kept_models = [read_model(job, trainer.run_dir, done) for done in choose_rounds(trainer.done)[:-1]]
+    earlier_rounds = [done for done in trainer.model_rounds if done < trainer.done]
+    kept_models = [read_model(job, trainer.run_dir, done) for done in earlier_rounds]
     models = [kept_1D for kept_1D in kept_models if kept_1D is not None] + [model_1D]
     return CheckedRun(
         job=job,

@@ -18,6 +18,7 @@ from torch import Tensor
 from decentralized.peers.exchange.peer_fleet import PeerFleet
 from decentralized.peers.exchange.pools import Pool
 from decentralized.peers.exchange.post import TRAIN
+from decentralized.peers.learning.team_job import TeamJob
 from decentralized.peers.learning.team_ridge import load_team_protocol
 from decentralized.peers.links.messages import Place
 from decentralized.storage.folder_reader import RunFolder
@@ -31,8 +32,10 @@ from decentralized.utils.errors import UsageError
 from decentralized.workers.worker_vision import Fleet
 
 
-def count_rounds(job: Job) -> int:
-    """Return how many rounds a team makes; ridge has one, its masked sum."""
+def count_rounds(job: TeamJob) -> int:
+    """Return how many rounds a team makes, or the best one once that is known. Ridge has one, its masked sum."""
+    if job.best_round is not None:
+        return job.best_round
     protocol = load_protocol(job.config)
     rounds = protocol.rounds(job) if protocol.has_steps else 1
     return min(rounds, job.config.max_rounds or rounds)

@@ -60,6 +60,7 @@ class TeamJob(Job):
     outlines: dict[int, Outline] = field(default_factory=dict)
     fleet_kind: Callable[..., Fleet] = Fleet
     own: Sequence[OwnSamples] = ()
+    best_round: int | None = None  # under --keep_best, once the owners have agreed on it
 
     def _kind(self, whole: bool) -> Callable[..., Fleet]:
         return self.fleet_kind
@@ -164,6 +165,7 @@ def make_baseline_job(job: TeamJob) -> Job:
         lost_messages=0.0,
         restarts=(),
         max_rounds=None,
+        keep_best=job.config.ends_at_best,
         quiet=True,
         log=(),
     )

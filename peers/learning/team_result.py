@@ -14,7 +14,7 @@ from torch import Tensor
 
 from decentralized.peers.exchange.peer_fleet import PeerFleet
 from decentralized.peers.exchange.pools import Pool
-from decentralized.peers.exchange.post import FINISH
+from decentralized.peers.learning.best_round import enter_final_exchanges
 from decentralized.peers.learning.team_job import Share, TeamJob
 from decentralized.storage.checked_json import Ids
 from decentralized.training.measuring.owner_figures import compute_answers
@@ -54,7 +54,7 @@ class Ending:
 def finish_run(job: TeamJob, fleet: Fleet, pool: Pool) -> Ending:
     """Average the owners' final models, and test the result. Owners that never communicate keep their own models; of
     these the result holds that of the first owner here."""
-    pool.enter(FINISH)
+    enter_final_exchanges(job, pool)
     protocol = load_protocol(job.config)
     has_consensus = protocol.has_consensus(job)
     models_HD = protocol.model(fleet) if has_consensus else fleet.rows_RD

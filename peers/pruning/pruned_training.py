@@ -20,6 +20,7 @@ from torch import Tensor
 from decentralized.peers.exchange.peer_fleet import PeerFleet
 from decentralized.peers.exchange.pools import LinkedPool
 from decentralized.peers.exchange.post import TRAIN
+from decentralized.peers.learning.best_round import return_to_best
 from decentralized.peers.learning.own_rounds import Owner
 from decentralized.peers.learning.team_job import TeamJob
 from decentralized.peers.pruning.own_choice import Selection, list_kept_ids
@@ -120,6 +121,7 @@ def shorten_job(job: TeamJob, kept_ids: Tensor, counts_N: Sequence[int], setting
         shards=shards,
         shares=[dataclasses.replace(share, train_ids=kept_ids)],
         batches=make_batches(config, shards, job.batches.seed),
+        best_round=None,
         decisions={},
         _kept={},
     )
@@ -135,4 +137,5 @@ def train_pruned(job: TeamJob, pool: LinkedPool, phase: int, folder: Path, notes
     with pool.post.move_phases({TRAIN: phase}), trainer.open():
         trainer.run()
         fleet.enter_round(trainer.rounds)  # the final models follow the last round
+        return_to_best(trainer, pool)
         return trainer.model()

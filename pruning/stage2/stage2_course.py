@@ -28,11 +28,16 @@ class Basis:
     """Hold what a plan is made from: a job that has been trained, and the flags for its stage 2."""
 
     job: Job
-    trained_epochs: float
+    model_epochs: float  # after which stage 1 had its model
     is_continued: bool
     stage2_epochs: float | None
     has_controls: bool = True
     has_other_network: bool = False
+
+    @property
+    def trained_epochs(self) -> float:
+        """Return the length of stage 1. Under ``--keep_best``, each training finds its own best round within it."""
+        return self.job.config.epochs if self.job.config.ends_at_best else self.model_epochs
 
     @property
     def has_own_course(self) -> bool:
@@ -50,13 +55,15 @@ class Course(NamedTuple):
     is_continued: bool  # it starts near the model of stage 1, and not from the initial weights
     epochs: float | None  # None: as long as stage 1
     schedule: dict[str, Any]  # the settings of the learning rate that differ from stage 1
+    keeps_last: bool = False  # the user has given its length, so it does not return to its best round
 
     @property
     def settings(self) -> dict[str, Any]:
         """Return the settings that replace those of stage 1."""
         if self.epochs is None:
             return {}
-        return {"epochs": self.epochs, "restarts": (), "max_rounds": None, **self.schedule}
+        ending = {"keep_best": False} if self.keeps_last else {}
+        return {"epochs": self.epochs, "restarts": (), "max_rounds": None, **self.schedule, **ending}
 
 
 def plan_course(basis: Basis) -> Course:
@@ -65,11 +72,12 @@ def plan_course(basis: Basis) -> Course:
     if epochs is None:
         return Course(False, None, {})
     schedule = fit_schedule(basis, epochs)
+    keeps_last = job.config.keep_best and basis.stage2_epochs not in (None, basis.trained_epochs)
     if basis.is_continued:
-        return Course(True, epochs, schedule)
+        return Course(True, epochs, schedule, keeps_last)
     if job.config.scheduler == "multistep" and epochs != basis.trained_epochs:
-        return Course(False, epochs, {"milestones": schedule["milestones"]})
-    return Course(False, epochs, {})
+        return Course(False, epochs, {"milestones": schedule["milestones"]}, keeps_last)
+    return Course(False, epochs, {}, keeps_last)
 
 
 def choose_epochs(basis: Basis) -> float | None:

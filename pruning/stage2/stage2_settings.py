@@ -19,7 +19,7 @@ def read_basis(stage1: FinishedRun) -> Basis:
     config = stage1.config
     return Basis(
         stage1.job,
-        trained_epochs=stage1.summary["epochs"],
+        model_epochs=stage1.summary["epochs"],
         is_continued=config.is_continued,
         stage2_epochs=config.stage2_epochs,
         has_controls=config.control,
@@ -48,9 +48,11 @@ def list_settings(stage1: FinishedRun, ratio: float, course: Course) -> dict[str
     changes = config.changes_for_model_b
     if changes and config.weights and "size" in stage1.job.dataset.reading:  # which came with the weights
         changes.setdefault("image_size", stage1.job.dataset.reading["size"])
-    if is_cut:  # --patience ended stage 1 before its time, and stage 2 sees as many samples
+    if is_cut and not config.ends_at_best:  # --patience ended stage 1 early, and stage 2 sees as many samples
         changes["max_rounds"] = math.ceil(rounds * config.batch_size / changes.get("batch_size", config.batch_size))
     changes |= course.settings
+    if config.keep_best and not config.ends_at_best:  # stage 2 loses the flags that have excluded it
+        changes["keep_best"] = False
     if config.model_B not in (None, config.model):  # stage 1 may itself have continued
         changes["start_weights"] = None
     if config.chooses:

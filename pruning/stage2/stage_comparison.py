@@ -40,7 +40,7 @@ from decentralized.pruning.stage2.stage2_record import (
     name_judge,
 )
 from decentralized.pruning.stage2.stage2_run import Trained
-from decentralized.pruning.stage2.stage2_settings import resolve_course
+from decentralized.pruning.stage2.stage2_settings import read_basis, resolve_course
 from decentralized.scoring.own_methods import describe_formula
 from decentralized.scoring.reliability import doubt_pruning_scores
 from decentralized.scoring.stage1 import FinishedRun, Stage1
@@ -123,7 +123,7 @@ def compare_stages(
         "losers": losers,
         "saved": {
             "samples": [len(stage1.job.train_ids), sum(map(len, read_partition(run_dir)))],
-            "rounds": [before["rounds"], summary["rounds"]],
+            "rounds": [one["rounds_trained" if stage1.config.ends_at_best else "rounds"] for one in (before, summary)],
         },
     }
     if record["ratio"] == AUTO:
@@ -235,8 +235,9 @@ def describe_training_change(stage1: FinishedRun) -> dict[str, Any]:
     course = resolve_course(stage1)
     if course.is_continued:
         changes["is_continued"] = True
-    if course.is_continued or course.epochs not in (None, stage1.summary["epochs"]):
-        changes["epochs"] = [stage1.summary["epochs"], course.epochs]
+    trained_epochs = read_basis(stage1).trained_epochs
+    if course.is_continued or course.epochs not in (None, trained_epochs):
+        changes["epochs"] = [trained_epochs, course.epochs]
     elif not config.stage2_epochs and (epochs := config.changes_for_model_b.get("epochs")):
         changes["epochs"] = [config.epochs, epochs]  # also equal ones: with other batches, the rounds differ
     if config.model_B and config.model_B != config.model:

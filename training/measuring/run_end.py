@@ -68,7 +68,7 @@ class FinalTest:
 class RunEnd:
     """Hold all that a run ends with.
 
-    rounds: after which the models are; fewer than ``rounds_trained`` where ``--patience`` went back to the best round
+    rounds: after which the models are; fewer than ``rounds_trained`` where the run went back to the best round
     consensus_distance: None where the other workers' models are not known
     notes: further entries of the summary, which replace those of the same name
     """

@@ -34,6 +34,8 @@ def choose_budget(job: Job, stage: RunFolder, epochs: float) -> float:
         return math.inf
     if job.config.patience:  # the round at which it stops may differ between machines
         return LEAST_BUDGET
+    if job.config.ends_at_best:
+        epochs = job.config.epochs
     training_seconds = epochs * len(job.train_ids) * estimate_training_sample(job.sample_products)
     return max(LEAST_BUDGET, SHARE_OF_TRAINING * training_seconds)
 

@@ -3,9 +3,9 @@
 A checkpoint is one safetensors file: the fleet's rows and its optimizers' state ('momentum') in canonical layout,
 and in its metadata the round, the state of the trainer as JSON, the run that it belongs to and a SHA-256 of all.
 It takes the place of its file at once, whole and flushed to the disk. The last two are kept until the run has ended,
-then the last one; a damaged one is recognized by its checksum, and the one before it is used. With ``--patience`` the
-best one that each of the two refers to is kept as well. Several processes write a part each, with their own rows; any
-number of processes can read it.
+then the last one; a damaged one is recognized by its checksum, and the one before it is used. If the run looks for its
+best round, the one that each of the two refers to is kept as well. Several processes write a part each, with their own
+rows; any number of processes can read it.
 
 Legend: R rows of the fleet, D floats a row, P trainable ones.
 """

@@ -8,6 +8,7 @@ it was stays beside it, in epochs-<E>/, with what was computed from it.
 
 from __future__ import annotations
 
+import dataclasses
 import os
 import shutil
 from pathlib import Path
@@ -29,10 +30,11 @@ from decentralized.workers.parallel import distributed
 FINAL = (RunFolder.summary_path, RunFolder.model_path, RunFolder.predictions_path, RunFolder.confusion_path)
 
 
-def lengthen_run(job: Job, run_dir: Path, epochs: float) -> Job:
+def lengthen_run(job: Job, run_dir: Path, epochs: float, keep_best: bool = False) -> Job:
     """Make the run in ``run_dir``, which has ended, one of this many epochs, and return its job. What was computed from
     it moves to epochs-<E>/. A kill at any time leaves a run that the same command continues. Raises
-    :class:`UsageError` where the run has not ended by itself."""
+    :class:`UsageError` where the run has not ended by itself. ``keep_best``: a run that has looked for its best round
+    goes on doing so."""
     if RunFolder(run_dir).is_stage2:
         raise UsageError(f"{run_dir} was pruned: to train it longer, use --stage2_epochs and --overwrite.")
     config, protocol = job.config, load_protocol(job.config)
@@ -54,7 +56,8 @@ def lengthen_run(job: Job, run_dir: Path, epochs: float) -> Job:
     if distributed.run_on_rank_0(lambda: read_json(RunFolder(run_dir).config_path)["config"].get("ledger")):
         raise UsageError(f"{run_dir} has a ledger, which cannot be extended: start a longer run with --run_name NAME.")
     check_same_training(run_dir, job)
-    longer = plan_longer_job(job, epochs)
+    longer_config = dataclasses.replace(config, keep_best=config.keep_best and keep_best)
+    longer = plan_longer_job(dataclasses.replace(job, config=longer_config), epochs)
     is_restarted = longer.config.restarts != config.restarts
     pruned = [stage.path for stage in RunFolder(run_dir).parent.list_stages() if stage.is_stage2]
     beside = [*list_derived_files(run_dir), *pruned]

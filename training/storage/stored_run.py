@@ -88,6 +88,9 @@ def read_stored_run(config: Config, run_dir: Path) -> StoredRun | None:
         return None
     if use_length(record).photo_augment != config.photo_augment and distributed.rank() == 0:
         say_once("the run keeps the augmentation that it began with: another one needs a new --run_name")
+    is_same_length = record["config"]["epochs"] == config.epochs
+    if use_length(record).keep_best and not config.keep_best and is_same_length and distributed.rank() == 0:
+        say_once("the run ends with its best round, as it was begun: its last round needs a new --run_name")
     is_finished = distributed.run_on_rank_0(lambda: RunFolder(run_dir).is_finished)
     recorded = Execution(**record["execution"])
     execution = follow_flags(config, recorded)
@@ -173,14 +176,16 @@ def compare_settings(config: Config, run_dir: Path, record: dict[str, Any]) -> N
 
 def use_stored_length(config: C, record: dict[str, Any]) -> C:
     """Return the configuration with the epochs and restarts of a stored run, where it asks for a longer one, and with
-    the augmentation that followed from its first length. Numbers that are equal are written as the run has them (10 or
-    10.0), since digests tell them apart."""
+    the augmentation and the ``keep_best`` that followed from its length. Numbers that are equal are written as the run
+    has them (10 or 10.0), since digests tell them apart."""
     config = dataclasses.replace(config, recorded_reading=tuple(record.get("recorded_reading", ())))
     kind: type[Config] = type(config)
     hints = read_type_hints(kind).items()  # type: ignore[arg-type]
     floats = [name for name, hint in hints if float in (hint, *typing.get_args(hint)) and name in record]
     equal = {k: record[k] for k in floats if type(record[k]) in (int, float) and record[k] == getattr(config, k)}
-    config = dataclasses.replace(config, **equal, photo_augment=record.get("photo_augment"))
+    config = dataclasses.replace(
+        config, **equal, photo_augment=record.get("photo_augment"), keep_best=bool(record.get("keep_best"))
+    )
     if record.get("separate_tests") is False:  # an older run keeps its split
         config = dataclasses.replace(config, separate_tests=False)
     restarts = tuple(record.get("restarts", ()))

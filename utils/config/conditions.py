@@ -55,6 +55,10 @@ def only(name: str, *values: Any) -> When:
 
 SEVERAL = When(lambda c: c.num_workers != 1, "a single worker has no neighbours")
 STEPS = When(lambda c: c.protocol != "ridge", "--protocol ridge makes no steps")
+MAY_RETURN = When(  # to the best round
+    lambda c: not (c.patience or c.max_rounds or c.ledger) and c.dp_noise is None,
+    "--patience, --max_rounds, --ledger and --dp_noise decide where a run ends",
+)
 SENDS = When(lambda c: find_built_in(c.protocol) != "local", "--protocol local has no communication")
 WITHOUT_SERVER = only("protocol", *SERVERLESS)
 EXCHANGED = only("protocol", "gossip", "qg", "d2", "tracking")

@@ -40,6 +40,9 @@ def choose_second_settings(config: Any) -> dict[str, Any]:
     settings = choose_defaults(Config, flags) | asked
     if config.stage2_epochs and "photo_augment" not in flags:  # which follows the length of this training
         settings["photo_augment"] = choose_defaults(Config, flags | {"epochs": config.stage2_epochs})["photo_augment"]
+    settings.pop("keep_best", None)  # as in stage 1, unless the length is given
+    if "epochs" in asked:
+        settings["keep_best"] = False
     if settings.get("epochs", first.epochs) is None:  # the rows of a table have decided
         settings["epochs"] = first.epochs
         settings.pop("gamma", None)

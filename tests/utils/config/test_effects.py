@@ -157,6 +157,7 @@ EXAMPLES: dict[str, list[tuple[str, str]]] = {
         ("--milestones 1", "--milestones 1 --scheduler multistep"),
         ("--milestones 1 --scheduler exponential", "--milestones 1 --scheduler multistep"),
     ],
+    "keep_best": [("--keep_best --patience 2", "--keep_best")],
     "min_delta": [("--min_delta 0.1", "--min_delta 0.1 --patience 2")],
     "dp_clip": [("--dp_clip 2", "--dp_clip 2 --dp_noise 1")],
     "dp_delta": [("--dp_delta 0.1 --dp_noise 0", "--dp_delta 0.1 --dp_noise 1")],

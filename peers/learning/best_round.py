@@ -1,0 +1,90 @@
+"""Find the best round of a team that has ``--keep_best``, by one masked sum after its training.
+
+No owner has to wait for a decision on the way, and no further model is sent. Each owner keeps its state at about
+sqrt(rounds) rounds, and measures its own model of each on its own validation samples. Under masks, that model is the
+team's. Otherwise it has just been averaged with its neighbours.
+
+Legend: H owners here, C rounds that are candidates, D floats of a row.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+import numpy as np
+from torch import Tensor
+
+from decentralized.peers.exchange.pools import Pool
+from decentralized.peers.exchange.post import FINISH
+from decentralized.peers.learning.team_job import TeamJob
+from decentralized.training.measuring.best_round import is_worth_returning
+from decentralized.training.protocols import load_protocol
+from decentralized.training.storage import checkpoint
+from decentralized.training.trainer import Trainer
+from decentralized.utils.errors import UsageError
+from decentralized.workers.evaluation import evaluate_rows
+
+WORST_LOSS = 1e12  # stands for that of a state which is lost or not finite, so that the team chooses another
+
+
+def enter_final_exchanges(job: TeamJob, pool: Pool) -> None:
+    """Name the exchanges of the final models of stage 1. They follow the sum that finds the best round."""
+    pool.enter(FINISH, int(job.config.ends_at_best))
+
+
+def list_candidates(job: TeamJob) -> list[int]:
+    """Return the rounds among which the team chooses: those with a stored state, and the last one."""
+    if not job.config.ends_at_best:
+        return []
+    rounds = load_protocol(job.config).rounds(job)
+    every = checkpoint.snapshot_interval(rounds)
+    return [*range(every, rounds, every), rounds]
+
+
+def sum_validation(job: TeamJob, rows_HD: Tensor) -> np.ndarray:
+    """Return the loss and the hits [H, 2] of each owner's model, summed over its own validation samples."""
+    sums = []
+    for share, row_1D in zip(job.shares, rows_HD.split(1), strict=True):
+        results = evaluate_rows(job.engine, row_1D, job.samples, share.val_ids)
+        count = len(share.val_ids)
+        hits = round(count * results["accuracy"].item()) if "accuracy" in results else 0
+        sums.append([np.fmin(count * results["loss"].item(), WORST_LOSS), hits])
+    return np.array(sums)
+
+
+def agree_on_round(job: TeamJob, sums: Sequence[np.ndarray], pool: Pool) -> int:
+    """Return the round that the team ends with. ``sums``: of :func:`sum_validation`, for each candidate."""
+    sums_HC2 = np.stack(sums, axis=1)
+    loss_C, hits_C = pool.add([sums_C2.ravel() for sums_C2 in sums_HC2]).reshape(-1, 2).T
+    best = int(loss_C.argmin())
+    is_returning = is_worth_returning(loss_C[best], hits_C[best], loss_C[-1], hits_C[-1])
+    job.best_round = list_candidates(job)[best if is_returning else -1]
+    return job.best_round
+
+
+def return_to_best(trainer: Trainer, pool: Pool) -> None:
+    """Bring a real owner from the last round to the team's best one. Its checkpoint stays at the last round."""
+    job, fleet = trainer.job, trainer.fleet
+    assert isinstance(job, TeamJob)
+    if not job.config.ends_at_best:
+        return
+
+    def read_state(done: int) -> dict[str, Tensor]:
+        return checkpoint.read_round(trainer.run_dir / checkpoint.TRAJECTORY, done, job.identity["digest"]).tensors
+
+    def sum_stored(done: int) -> np.ndarray:
+        try:
+            return sum_validation(job, fleet.layout.from_canonical(read_state(done)["rows"]).to(fleet.device))
+        except ValueError:
+            return np.array([[WORST_LOSS, 0]])
+
+    fleet.restack()
+    sums = [*map(sum_stored, list_candidates(job)[:-1]), sum_validation(job, fleet.rows_RD)]
+    best = agree_on_round(job, sums, pool)
+    if best == trainer.done:
+        return
+    try:
+        checkpoint.restore(fleet, read_state(best))
+    except ValueError as error:
+        raise UsageError(f"{error}. That is the team's best round: restore the file.") from error
+    trainer.done = best
