@@ -206,7 +206,8 @@ class Trainer:
         """Decide whether this round is the best one so far, and whether ``--patience`` stops the run."""
         self.stopped = self.stopping.update(loss, self.done)
         if self.config.ends_at_best and self.done == self.stop_after and self.stopping.best is not None:
-            if not best_round.is_worth_returning(self.stopping.best, self._best_accuracy, loss, accuracy):
+            best = best_round.Validation(self.stopping.best, self._best_accuracy)
+            if not best_round.is_worth_returning(best, best_round.Validation(loss, accuracy), len(self.job.val_ids)):
                 self.stopping.best, self.stopping.best_round = loss, self.done
         if self.stopping.best_round == self.done:
             self._best_accuracy = accuracy

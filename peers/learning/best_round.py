@@ -17,7 +17,7 @@ from torch import Tensor
 from decentralized.peers.exchange.pools import Pool
 from decentralized.peers.exchange.post import FINISH
 from decentralized.peers.learning.team_job import TeamJob
-from decentralized.training.measuring.best_round import is_worth_returning
+from decentralized.training.measuring.best_round import Validation, is_worth_returning
 from decentralized.training.protocols import load_protocol
 from decentralized.training.storage import checkpoint
 from decentralized.training.trainer import Trainer
@@ -55,9 +55,10 @@ def sum_validation(job: TeamJob, rows_HD: Tensor) -> np.ndarray:
 def agree_on_round(job: TeamJob, sums: Sequence[np.ndarray], pool: Pool) -> int:
     """Return the round that the team ends with. ``sums``: of :func:`sum_validation`, for each candidate."""
     sums_HC2 = np.stack(sums, axis=1)
-    loss_C, hits_C = pool.add([sums_C2.ravel() for sums_C2 in sums_HC2]).reshape(-1, 2).T
-    best = int(loss_C.argmin())
-    is_returning = is_worth_returning(loss_C[best], hits_C[best], loss_C[-1], hits_C[-1])
+    samples = sum(job.outlines[k].val for k in pool.present)
+    means_C2 = pool.add([sums_C2.ravel() for sums_C2 in sums_HC2]).reshape(-1, 2) / samples
+    best = int(means_C2[:, 0].argmin())
+    is_returning = is_worth_returning(Validation(*means_C2[best]), Validation(*means_C2[-1]), samples)
     job.best_round = list_candidates(job)[best if is_returning else -1]
     return job.best_round
 

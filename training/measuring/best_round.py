@@ -7,6 +7,9 @@ has the bits of a run that ``--max_rounds`` ends there, which is what replays, s
 
 from __future__ import annotations
 
+import math
+from typing import NamedTuple
+
 from torch import Tensor
 
 from decentralized.training.core.prepared_job import Job
@@ -17,16 +20,29 @@ from decentralized.utils.config.conditions import EXCHANGED
 from decentralized.workers.worker_vision import Fleet
 
 BEFORE = "before."  # begins the names of these tensors in a checkpoint
-SMALL_RISE, LARGE_RISE = 0.05, 0.25  # of the validation loss; measured in docs/measurements/networks-results.md
+# Chance explains differences up to these, divided by the square root of the number of validation samples.
+CHANCE_ACCURACY = 0.4
+CHANCE_LOSS = 2.5  # relative to the best loss
 
 
-def is_worth_returning(best_loss: float, best_accuracy: float, last_loss: float, last_accuracy: float) -> bool:
+class Validation(NamedTuple):
+    """Hold a model's mean results on the validation samples. A task without an accuracy has 0."""
+
+    loss: float
+    accuracy: float
+
+
+def is_worth_returning(best: Validation, last: Validation, samples: int) -> bool:
     """Return whether ``--keep_best`` gives up the last round for the one with the lowest validation loss.
 
-    The lowest of many losses on few samples is partly luck. And the loss also rises if a classifier only grows surer of
-    itself, while its accuracy still improves. Tasks without an accuracy pass 0 for both."""
-    least_rise = SMALL_RISE if best_accuracy >= last_accuracy else LARGE_RISE
-    return not last_loss <= best_loss + least_rise * abs(best_loss)  # also if the last loss is NaN
+    The lowest of many losses on few samples is partly luck, so the last round must be clearly worse. A clear difference
+    in accuracy decides first, because the loss also rises if a classifier only grows surer of itself."""
+    if not math.isfinite(last.loss):
+        return True
+    chance = 1 / math.sqrt(samples)
+    if abs(best.accuracy - last.accuracy) > CHANCE_ACCURACY * chance:
+        return best.accuracy > last.accuracy
+    return last.loss - best.loss > CHANCE_LOSS * chance * abs(best.loss)
 
 
 def is_averaged_at_best(job: Job) -> bool:

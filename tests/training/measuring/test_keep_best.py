@@ -14,7 +14,7 @@ from decentralized import main, main_pruned
 from decentralized.experiments.shared_defaults import share_defaults
 from decentralized.storage.run_files import write_json
 from decentralized.storage.score_files import read_scores
-from decentralized.training.measuring.best_round import is_worth_returning
+from decentralized.training.measuring.best_round import Validation, is_worth_returning
 from decentralized.utils.args import Config
 from decentralized.utils.config import defaults
 from decentralized.utils.config.parser import parse
@@ -70,16 +70,17 @@ def test_a_table_ends_with_its_best_round(whole):
     assert not summary(whole)["stopped_early"]
 
 
-@pytest.mark.parametrize("best, last, is_returning", [
-    ((1.0, 0.8), (1.04, 0.7), False),  # chance
-    ((1.0, 0.8), (1.1, 0.8), True),
-    ((1.0, 0.8), (1.1, 0.81), False),  # the model has only grown surer
-    ((1.0, 0.8), (1.3, 0.81), True),
-    ((1.0, 0.8), (math.nan, 0.0), True),
-    ((-1.0, 0.0), (-0.99, 0.0), False),  # a user's loss
+@pytest.mark.parametrize("best, last, samples, is_returning", [
+    ((1.0, 0.8), (1.2, 0.78), 100, False),  # chance
+    ((1.0, 0.8), (1.2, 0.8), 10_000, True),
+    ((1.0, 0.8), (1.3, 0.82), 100, True),
+    ((1.0, 0.8), (1.1, 0.75), 100, True),
+    ((1.0, 0.8), (1.3, 0.85), 100, False),  # the model has only grown surer
+    ((1.0, 0.8), (math.nan, 0.9), 100, True),
+    ((-1.0, 0.0), (-0.99, 0.0), 100, False),  # a user's loss
 ])  # fmt: skip
-def test_the_last_round_stays_unless_it_is_clearly_worse(best, last, is_returning):
-    assert is_worth_returning(*best, *last) == is_returning
+def test_the_last_round_stays_unless_it_is_clearly_worse(best, last, samples, is_returning):
+    assert is_worth_returning(Validation(*best), Validation(*last), samples) == is_returning
 
 
 @pytest.mark.parametrize(
