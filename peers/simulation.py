@@ -21,7 +21,7 @@ from decentralized.peers.agreement.own_samples import KINDS
 from decentralized.peers.agreement.previous_run import name_digest_file, write_digests
 from decentralized.peers.exchange.masked_rounds import MaskedFleet
 from decentralized.peers.exchange.pools import LocalPool
-from decentralized.peers.learning.best_round import agree_on_round, list_candidates, sum_validation
+from decentralized.peers.learning.common_round import agree_on_round, list_candidates, sum_validation
 from decentralized.peers.learning.old_model import compare_with_old_model
 from decentralized.peers.learning.own_rounds import count_rounds
 from decentralized.peers.learning.team_job import TeamJob, build_team_job

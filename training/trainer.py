@@ -93,7 +93,7 @@ class Trainer:
         if is_finished is None:
             is_finished = self.participants.run_on_lead(lambda: is_run_finished(run_dir, self.stop_after))
         self.is_finished = is_finished
-        # Real owners find their best round together, among their snapshots (peers/learning/best_round.py).
+        # Real owners find their best round together, among their snapshots (peers/learning/common_round.py).
         self.seeks_best = self.sees_all_workers and (self.config.patience > 0 or self.config.ends_at_best)
         has_snapshots = snapshots or (self.config.ends_at_best and not self.seeks_best)
         self.snapshot_every = checkpoint.snapshot_interval(self.rounds) if has_snapshots else None

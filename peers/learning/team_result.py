@@ -14,7 +14,7 @@ from torch import Tensor
 
 from decentralized.peers.exchange.peer_fleet import PeerFleet
 from decentralized.peers.exchange.pools import Pool
-from decentralized.peers.learning.best_round import enter_final_exchanges
+from decentralized.peers.learning.common_round import enter_final_exchanges
 from decentralized.peers.learning.team_job import Share, TeamJob
 from decentralized.storage.checked_json import Ids
 from decentralized.training.measuring.owner_figures import compute_answers

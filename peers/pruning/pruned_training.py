@@ -20,7 +20,7 @@ from torch import Tensor
 from decentralized.peers.exchange.peer_fleet import PeerFleet
 from decentralized.peers.exchange.pools import LinkedPool
 from decentralized.peers.exchange.post import TRAIN
-from decentralized.peers.learning.best_round import return_to_best
+from decentralized.peers.learning.common_round import return_to_best
 from decentralized.peers.learning.own_rounds import Owner
 from decentralized.peers.learning.team_job import TeamJob
 from decentralized.peers.pruning.own_choice import Selection, list_kept_ids
