@@ -64,28 +64,37 @@ def agree_on_round(job: TeamJob, sums: Sequence[np.ndarray], pool: Pool) -> int:
 
 
 def return_to_best(trainer: Trainer, pool: Pool) -> None:
-    """Bring a real owner from the last round to the team's best one. Its checkpoint stays at the last round."""
+    """Agree with the others on the best round, and bring a real owner from its last round to that one."""
     job, fleet = trainer.job, trainer.fleet
     assert isinstance(job, TeamJob)
     if not job.config.ends_at_best:
         return
 
-    def read_state(done: int) -> dict[str, Tensor]:
-        return checkpoint.read_round(trainer.run_dir / checkpoint.TRAJECTORY, done, job.identity["digest"]).tensors
-
     def sum_stored(done: int) -> np.ndarray:
         try:
-            return sum_validation(job, fleet.layout.from_canonical(read_state(done)["rows"]).to(fleet.device))
+            rows_1D = fleet.layout.from_canonical(read_state(trainer, done)["rows"])
         except ValueError:
             return np.array([[WORST_LOSS, 0]])
+        return sum_validation(job, rows_1D.to(fleet.device))
 
     fleet.restack()
     sums = [*map(sum_stored, list_candidates(job)[:-1]), sum_validation(job, fleet.rows_RD)]
-    best = agree_on_round(job, sums, pool)
-    if best == trainer.done:
+    return_to_round(trainer, agree_on_round(job, sums, pool))
+
+
+def return_to_round(trainer: Trainer, done: int) -> None:
+    """Bring a real owner to the round that its team has agreed on. Its checkpoint stays at the last round."""
+    assert isinstance(trainer.job, TeamJob)
+    trainer.job.best_round = done
+    if done == trainer.done:
         return
     try:
-        checkpoint.restore(fleet, read_state(best))
+        checkpoint.restore(trainer.fleet, read_state(trainer, done))
     except ValueError as error:
         raise UsageError(f"{error}. That is the team's best round: restore the file.") from error
-    trainer.done = best
+    trainer.done = done
+
+
+def read_state(trainer: Trainer, done: int) -> dict[str, Tensor]:
+    """Return an owner's snapshot of a round. Raise ValueError where it is missing or damaged."""
+    return checkpoint.read_round(trainer.run_dir / checkpoint.TRAJECTORY, done, trainer.job.identity["digest"]).tensors

@@ -60,6 +60,15 @@ def test_owners_without_scores_survive_kills_at_the_end(tmp_path):
     assert torch.equal(torch.cat([owner.fleet.rows_RD for owner in owners]), team.simulate().fleet.rows_RD)
 
 
+def test_a_finished_run_ends_anew_without_an_owner(tmp_path):
+    team = make_team(tmp_path, secure_aggregation=False)
+    team.finish("train")
+    owners = team.finish("train", "score", owners=[0, 1], without=["lyon"])
+    [best] = {summary(run.stage1.path)["rounds"] for run in team.runs[:2]}
+    assert best == owners[0].job.best_round < ROUNDS and team.read_scores([0, 1]).any()
+    assert summary(team.runs[0].stage1.path)["team"]["without"] == ["lyon"]
+
+
 def test_a_round_whose_state_is_lost_is_not_chosen(tmp_path):
     team = make_team(tmp_path)
     folder = team.runs[0].stage1.trajectory_path
