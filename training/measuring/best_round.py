@@ -35,14 +35,15 @@ class Validation(NamedTuple):
 def is_worth_returning(best: Validation, last: Validation, samples: int) -> bool:
     """Return whether ``--keep_best`` gives up the last round for the one with the lowest validation loss.
 
-    The lowest of many losses on few samples is partly luck, so the last round must be clearly worse. A clear difference
-    in accuracy decides first, because the loss also rises if a classifier only grows surer of itself."""
+    The lowest of many losses on few samples is partly luck, so the last round must be clearly worse. It also stays if
+    it is the more accurate one, because the loss rises too if a classifier only grows surer of itself."""
     if not math.isfinite(last.loss):
         return True
+    if last.accuracy > best.accuracy:
+        return False
     chance = 1 / math.sqrt(samples)
-    if abs(best.accuracy - last.accuracy) > CHANCE_ACCURACY * chance:
-        return best.accuracy > last.accuracy
-    return last.loss - best.loss > CHANCE_LOSS * chance * abs(best.loss)
+    has_lost_accuracy = best.accuracy - last.accuracy > CHANCE_ACCURACY * chance
+    return has_lost_accuracy or last.loss - best.loss > CHANCE_LOSS * chance * abs(best.loss)
 
 
 def is_averaged_at_best(job: Job) -> bool:

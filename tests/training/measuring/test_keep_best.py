@@ -73,9 +73,9 @@ def test_a_table_ends_with_its_best_round(whole):
 @pytest.mark.parametrize("best, last, samples, is_returning", [
     ((1.0, 0.8), (1.2, 0.78), 100, False),  # chance
     ((1.0, 0.8), (1.2, 0.8), 10_000, True),
-    ((1.0, 0.8), (1.3, 0.82), 100, True),
+    ((1.0, 0.8), (1.3, 0.8), 100, True),
     ((1.0, 0.8), (1.1, 0.75), 100, True),
-    ((1.0, 0.8), (1.3, 0.85), 100, False),  # the model has only grown surer
+    ((1.0, 0.8), (2.0, 0.81), 100, False),  # the model has only grown surer
     ((1.0, 0.8), (math.nan, 0.9), 100, True),
     ((-1.0, 0.0), (-0.99, 0.0), 100, False),  # a user's loss
 ])  # fmt: skip
