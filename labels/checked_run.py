@@ -111,7 +111,8 @@ def choose_judging_rounds(run: FinishedRun) -> list[int]:
     if has_brief_check(run):
         last = run.summary["rounds"]
         return sorted({math.ceil(last / 4), last})  # choose_rounds has both, so their models are kept
-    rounds = choose_rounds(run.summary["rounds"])
+    # The few rounds before an early best one have learned too little to judge.
+    rounds = choose_rounds(run.summary["rounds_trained" if job.config.ends_at_best else "rounds"])
     is_costly = is_large_run(job) and run.summary["epochs"] <= SHORT_TRAINING
     if is_costly and job.dataset.checks is None:
         return sorted(rounds[::-2][:3])

@@ -464,7 +464,7 @@ class Trainer:
             for folder in (checkpoint.FOLDER, checkpoint.TRAJECTORY):
                 checkpoint.delete_after(self.run_dir / folder, last)
             checkpoint.delete_before(self.run_dir / checkpoint.FOLDER, last)
-            kept_models.delete_unused_models(self.run_dir, last)
+            kept_models.delete_unused_models(self.run_dir, end.rounds_trained if self.config.ends_at_best else last)
         return summary
 
 

@@ -81,8 +81,7 @@ def prepare_own_check(
 ) -> CheckedRun:
     """Return what :func:`make_check` needs of an owner's finished training."""
     job = trainer.job
-    earlier_rounds = [done for done in trainer.model_rounds if done < trainer.done]
-    kept_models = [read_model(job, trainer.run_dir, done) for done in earlier_rounds]
+    kept_models = [read_model(job, trainer.run_dir, done) for done in trainer.model_rounds]
     models = [kept_1D for kept_1D in kept_models if kept_1D is not None] + [model_1D]
     return CheckedRun(
         job=job,

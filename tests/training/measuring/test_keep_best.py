@@ -68,6 +68,7 @@ def find_lowest_loss(stage):
 def test_a_table_ends_with_its_best_round(whole):
     assert summary(whole)["rounds"] == find_lowest_loss(whole) < summary(whole)["rounds_trained"] == ROUNDS
     assert not summary(whole)["stopped_early"]
+    assert len(list(whole.glob("models/*"))) == 7  # the label check reads the whole training
 
 
 @pytest.mark.parametrize("best, last, samples, is_returning", [
