@@ -23,7 +23,8 @@ from decentralized.labels.sample_record import SampleRecord
 from decentralized.peers import disclosure
 from decentralized.peers.exchange.masks import TENSORS
 from decentralized.peers.exchange.pools import LinkedPool, TeamRefusal
-from decentralized.peers.exchange.post import FINISH, SCORE, TURN
+from decentralized.peers.exchange.post import SCORE, TURN
+from decentralized.peers.learning.common_round import enter_final_exchanges
 from decentralized.peers.learning.own_results import prepare_own_check
 from decentralized.peers.learning.team_job import TeamJob
 from decentralized.peers.learning.team_ridge import add_ridge_sums
@@ -177,7 +178,7 @@ def run_pruning(owner: OwnerRun, pruning: Pruning, requests: Mapping[int, Reques
     validation = choose_validation(sizes_N, [request.has_checked_samples for request in requests.values()])
     announce_pruning(pruning, validation, pool)
     stage1 = owner.restore_stage1()
-    pool.enter(FINISH)
+    enter_final_exchanges(job, pool)
     model_1D = stage1.model()
     influence = None if pruning.is_cleaning else TeamInfluence(job, model_1D, validation, pool)
     if influence:
@@ -212,7 +213,7 @@ def run_pruning(owner: OwnerRun, pruning: Pruning, requests: Mapping[int, Reques
         notes += lines
 
     # 3. Train stage 2 and its controls, unless stage 1 stands for them.
-    epochs = read_result(owner.run.stage1)["epochs"]
+    epochs = job.config.epochs if job.config.ends_at_best else read_result(owner.run.stage1)["epochs"]
     models, controls = [model_1D], {}
     trainings = plan_trainings(job, epochs, pruning, selection, counts_N, corrected)
     for place, training in enumerate(trainings):

@@ -27,6 +27,7 @@ from decentralized.peers.exchange.peer_fleet import PeerFleet
 from decentralized.peers.exchange.pools import LARGEST_RELAYED, Disagreement, LinkedPool, TeamRefusal
 from decentralized.peers.exchange.post import AGREE, FINISH, SCORE, Post
 from decentralized.peers.learning import own_results
+from decentralized.peers.learning.common_round import return_to_best, return_to_round
 from decentralized.peers.learning.exposed_samples import check_ridge_sums
 from decentralized.peers.learning.old_model import compare_with_old_model
 from decentralized.peers.learning.own_rounds import Owner
@@ -341,6 +342,8 @@ class OwnerRun:
         trainer = self._make_trainer()
         with trainer.open():
             trainer.run()
+            self.pool.enter(FINISH)
+            return_to_best(trainer, self.pool)
             ending = finish_run(self.job, self.fleet, self.pool)
             team_result = self._describe_team_result(ending, trainer.has_consensus)
             if trainer.has_consensus:
@@ -399,6 +402,8 @@ class OwnerRun:
         trainer = self._make_trainer()
         with trainer.open():  # at the last checkpoint; rounds are repeated only where that is lost
             trainer.run()
+        if self.job.config.ends_at_best:
+            return_to_round(trainer, read_result(self.run.stage1)["rounds"])
         return trainer
 
     def is_at_scores(self) -> bool:

@@ -472,7 +472,7 @@ def configure_owner(team: Team, code: Sequence[str], folder: Path | None = None,
     if team.terms.secure_aggregation and masking.has_default_graph(flags):
         fixed["mode"] = "all"
     if team.terms.privacy is not None:
-        fixed |= {name: getattr(Config, name) for name in REMEDIES}
+        fixed |= {name: getattr(Config, name) for name in (*REMEDIES, "keep_best")}
     own = {name: value for name, value in own_flags.items() if value is not None}
     defaults = {"batch_parts": 1, **recall_defaults(team, flags, folder)}
     config = make_config(Config, {**defaults, **flags, **fixed, **own}, varied=True)

@@ -80,7 +80,7 @@ def prepare_run(
         return job
     check_same_run(run_dir, job)
     if stored.config.epochs < config.epochs:
-        return lengthen_run(job, run_dir, config.epochs)
+        return lengthen_run(job, run_dir, config.epochs, config.keep_best)
     if stored.is_finished:
         distributed.run_on_rank_0(lambda: add_simple_models(job, run_dir))
     if config.personal and not distributed.run_on_rank_0(RunFolder(run_dir).personal_path.is_dir):

@@ -34,10 +34,13 @@ def train_baselines(config: Config, summary: dict[str, Any], run_dirs: list[Path
     causes a warning. ``summary``: of the runs."""
     if not wants_baseline(config):
         return
+    first = distributed.run_on_rank_0(partial(read_run_record, run_dirs[0]))["config"]
+    keep_best = dataclasses.replace(config, keep_best=bool(first.get("keep_best"))).ends_at_best
+    epochs = first["epochs"] if keep_best else summary["epochs"]  # the baseline finds its own best round
     if config.compare_alone is None:
         if summary.get("is_guessing"):  # a failed training needs no comparison
             return
-        if not distributed.run_on_rank_0(partial(is_trained_unasked, run_dirs, summary["epochs"])):
+        if not distributed.run_on_rank_0(partial(is_trained_unasked, run_dirs, epochs)):
             if not config.quiet and distributed.rank() == 0:
                 say(
                     "the workers are not also trained alone, because that would double the work: --compare_alone adds "
@@ -49,9 +52,9 @@ def train_baselines(config: Config, summary: dict[str, Any], run_dirs: list[Path
         alone = dataclasses.replace(
             config, protocol="local", seed=seed, seeds=1, resume=True, overwrite=False, ledger=None, order="atc",
             aggregation="mean", byzantine=None, on_bad_worker="stop", finetune=0, patience=0,
-            epochs=summary["epochs"], max_rounds=None, restarts=tuple(stored["config"].get("restarts", ())),
+            epochs=epochs, max_rounds=None, restarts=tuple(stored["config"].get("restarts", ())),
             photo_augment=stored["config"].get("photo_augment"), batch_norm="local", logit_adjustment=0.0,
-            batches=distributed.run_on_rank_0(partial(choose_batches, run_dir)),
+            keep_best=keep_best, batches=distributed.run_on_rank_0(partial(choose_batches, run_dir)),
         )  # fmt: skip
         with guard_baseline("each worker alone"), within("each worker alone"), count_time(CONTROLS):
             if not distributed.run_on_rank_0(partial(has_baseline, run_dir)):

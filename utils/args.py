@@ -19,7 +19,7 @@ from typing import Any, ClassVar
 from decentralized.utils import registry
 from decentralized.utils.config import InOrder, algorithm_flags, data_flags
 from decentralized.utils.config.augmentation import may_augment_photos
-from decentralized.utils.config.conditions import EXCHANGED, SEVERAL, STEPS, only
+from decentralized.utils.config.conditions import EXCHANGED, MAY_RETURN, SEVERAL, STEPS, only
 from decentralized.utils.config.fields import (
     BELOW_ONE,
     CONCENTRATION,
@@ -350,6 +350,10 @@ class ScheduleFlags:
         0.0, help="with --patience: smallest decrease of the validation loss that counts as an improvement",
         check=NOT_NEGATIVE, when=STOPS,
     )
+    keep_best: bool = flag(
+        False, help="train all epochs, then return to the round with the lowest validation loss if the last round is "
+        "clearly worse (default: on for a table without --epochs or --patience)", when=(STEPS, MAY_RETURN),
+    )
 
     def check_together(self: Any) -> None:
         """Raise :class:`UsageError` where these flags contradict each other or other flags."""
@@ -403,6 +407,11 @@ class Config(
     def has_bfloat16_features(self) -> bool:
         """Return whether frozen networks and the final model compute their features in bfloat16."""
         return self.amp and self.dtype == "float32"
+
+    @property
+    def ends_at_best(self) -> bool:
+        """Return whether ``--keep_best`` acts. A record may have it beside new flags that exclude it."""
+        return self.keep_best and STEPS.counts(self) and MAY_RETURN.counts(self)
 
     @property
     def may_have_idle_workers(self) -> bool:

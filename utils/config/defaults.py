@@ -19,6 +19,7 @@ from typing import Any, NamedTuple, TypeVar
 from decentralized.utils.args import Config
 from decentralized.utils.config import data_facts, network_kinds
 from decentralized.utils.config.augmentation import may_augment_photos
+from decentralized.utils.config.conditions import MAY_RETURN
 from decentralized.utils.config.network_kinds import QUICK_NETWORKS, RESNETS, TABLE_NETWORKS
 from decentralized.utils.config.skew_flags import may_use
 from decentralized.utils.process.progress import say_once
@@ -86,6 +87,7 @@ def choose_defaults(command: type[Config], flags: Mapping[str, Any]) -> dict[str
     s.training = choose_training(s)
     for name in Training._fields:
         settle(name, lambda s, name=name: getattr(s.training, name))  # type: ignore[misc]
+    settle("keep_best", lambda s: s.epochs is None and "patience" not in flags and may_keep_best(s))
     settle("gamma", choose_gamma)
     settle("worker_weights", choose_worker_weights)
     settle("batches", lambda s: "proportional" if suits(s, "batches", *NEIGHBOURS, "local") else "equal")
@@ -290,6 +292,11 @@ def plan_fine_tuning(s: Settings) -> Training:
 def keep_step_size(s: Settings, rate: float) -> float:
     """Return a ``rate`` for ``LOW_MOMENTUM``, lowered so that more momentum makes steps of the same size."""
     return round(rate * (1 - s.momentum) / (1 - LOW_MOMENTUM), 9) if LOW_MOMENTUM < s.momentum < 1 else rate
+
+
+def may_keep_best(s: Settings) -> bool:
+    """Return whether a training may end with an earlier round than its last."""
+    return MAY_RETURN.counts(s) and not s.application
 
 
 def choose_gamma(s: Any) -> float | None:

@@ -336,6 +336,8 @@ def make_config(config_class: type[C], given: Mapping[str, Any], varied: bool = 
             if name in given and given[name] != recorded.get(name):
                 settings = {**config_class().to_json(), **recorded, **given}
                 recorded[follower] = find_default(config_class, settings, follower)
+        if any(name in given and given[name] != recorded.get(name) for name in ("epochs", "patience")):
+            recorded["keep_best"] = False  # which belongs to the default length
         if "config" not in given and record["config"].get("engine") == "auto" and recorded.get("batch_parts") == 1:
             recorded["engine"] = "auto"  # each stored stage keeps its own
         if given.get("device") in ("cpu", "auto") and record["execution"].get("device", "cpu") != "cpu":
