@@ -65,18 +65,26 @@ def keep_stored_training(config: C, flags: Mapping[str, Any]) -> C:
     some settings at their defaults, and the older version may have had other defaults."""
     if config.run_name or "stage1_dir" in flags or not is_continuing(type(config), vars(config)):
         return config
-    for name in name_run(config), name_run(config, REMEDIES):  # up to format 19, a name had the workers' weights
-        with contextlib.suppress(UsageError, KeyError):  # damage is reported where the run is opened
-            stages = RunFolder(Path(config.results_dir) / name).list_first_stages()
-            if not stages:
-                continue
-            record = read_run_config(stages[0].config_path)
-            if not is_older(record):
-                return config
-            stored = {key: record["config"].get(key, getattr(Config, key)) for key in NAMED_IF_CHANGED}
+    if (record := read_first_record(find_run_folder(config))) and not is_older(record):
+        return config
+    with_last_round = dataclasses.replace(config, keep_best=False)
+    for left_out in NAMED_IF_CHANGED, REMEDIES:  # up to format 19, a name had the workers' weights
+        name = name_run(with_last_round, left_out)
+        record = read_first_record(Path(config.results_dir) / name)
+        if is_older(record):
+            stored = {key: record["config"].get(key, getattr(Config, key)) for key in (*NAMED_IF_CHANGED, "keep_best")}
             if all(flags.get(key, value) == value for key, value in stored.items()):
                 return dataclasses.replace(config, run_name=name, **stored)
     return config
+
+
+def read_first_record(folder: Path) -> dict[str, Any]:
+    """Return the record of a run's first stage 1, or nothing. Damage is reported where the run is opened."""
+    with contextlib.suppress(UsageError):
+        for stage in RunFolder(folder).list_first_stages():
+            record = read_run_config(stage.config_path)
+            return record if isinstance(record.get("config"), dict) else {}
+    return {}
 
 
 def suggest_last_run(config: PruningConfig) -> None:

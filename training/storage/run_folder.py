@@ -52,7 +52,7 @@ def name_run(config: Config, named_if_changed: tuple[str, ...] = NAMED_IF_CHANGE
         "-".join(map(format_name, algorithm)) + str(config.num_workers),
         partition,
     ]
-    in_main = (*marked(Config, "named"), "option", "keep_best")  # the last goes with a table's default epochs
+    in_main = (*marked(Config, "named"), "option")
     settings = {name: value for name, value in list_changed_settings(config).items() if name not in named_if_changed}
     settings |= {name: getattr(config, name) for name in named_if_changed if not is_default(config, name)}
     others = [f"{name}{_format_setting(value)}" for name, value in settings.items() if name not in in_main]

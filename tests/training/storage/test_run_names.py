@@ -73,6 +73,11 @@ def test_a_command_continues_the_run_that_it_began_with_older_defaults(flags, na
     assert resolve_config(config, read_flags(Config, words, "")) == dataclasses.replace(config, run_name=name, **stored)
 
 
+def test_the_last_round_of_a_table_is_another_run_than_its_best_one():
+    last = parse(Config, "--dataset_name table --epochs 100".split(), "")
+    assert name_run(last) != name_run(dataclasses.replace(last, keep_best=True))
+
+
 def test_flags_keep_their_order():
     """It is the order of the parts of a name, and of the positional arguments of Config."""
     assert [field.name for field in dataclasses.fields(Config)][: len(ORDER)] == ORDER
