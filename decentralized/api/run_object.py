@@ -714,8 +714,12 @@ class Worker:
         """Return the worker's own model at the end of the run. It takes raw inputs, and scales them itself."""
         trained = copy.deepcopy(self.run._trained)
         done = read_result(self.run.stage)["rounds"]
+        stage = RunFolder(self.run.stage)
+        # A real owner's checkpoint stays at the last round, also if its team has returned to an earlier one.
+        has_returned = "team" in self.run.record and done < read_result(stage.path).get("rounds_trained", done)
+        folder = stage.trajectory_path if has_returned else stage.checkpoints_path
         try:
-            rows_ND = checkpoint.read_round(RunFolder(self.run.stage).checkpoints_path, done).tensors["rows"]
+            rows_ND = checkpoint.read_round(folder, done).tensors["rows"]
         except ValueError as error:
             raise UsageError(f"the workers' models are missing: {error}.") from error
         network = trained.network if trained.features is None else find_head(trained.network)[1]

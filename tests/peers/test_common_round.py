@@ -3,6 +3,7 @@
 import pytest
 import torch
 
+import decentralized as dl
 from decentralized.peers.exchange.post import FINISH
 from decentralized.peers.owner_pruning import prune_together
 from decentralized.peers.pruning.pruning_request import Pruning
@@ -38,6 +39,9 @@ def test_owners_and_their_simulation_agree_on_an_earlier_round(tmp_path, terms):
     check_same_bits(team)
     [(best, trained)] = read_rounds(team)
     assert best < trained == ROUNDS == metrics(team.runs[0].stage1.path)[-1]["round"]
+    run = dl.open(team.runs[0].path)
+    pairs = zip(run.workers[0].model.parameters(), run.model.parameters(), strict=True)
+    assert all(torch.allclose(own, common, atol=1e-5) for own, common in pairs)  # three owners average all
 
 
 def test_given_epochs_keep_the_last_round(tmp_path):

@@ -70,11 +70,11 @@ class ServerRounds(NamedTuple):
     """Hold each worker's local steps in a round [N], and the number of rounds in which a worker expects to train."""
 
     steps_N: Tensor
-    count: float
+    rounds: float
 
     def locate(self, step_N: Tensor) -> tuple[Tensor, Tensor]:
         """Return whether each worker's step is the last one of a round [N], and whether it is corrected [N]."""
-        return (step_N + 1) % self.steps_N == 0, step_N // self.steps_N >= self.count / 2
+        return (step_N + 1) % self.steps_N == 0, step_N // self.steps_N >= self.rounds / 2
 
 
 class SharedStatistics:
