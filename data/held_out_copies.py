@@ -69,11 +69,10 @@ def number_originals(data: Arrays, is_held_s: np.ndarray) -> np.ndarray:
         return alone_s
     if data.content_s is not None or data.inputs_n[0].numel() > (MOST_PIXELS if data.pictures else MOST_NUMBERS):
         return equal_s
-    from decentralized.data.columns.related_rows import number_copies  # loads pandas
+    from decentralized.data.columns.related_rows import number_copies, number_copies_with_target  # loads pandas
 
     inputs_sF = torch.cat([data.inputs_n, data.test_inputs_m]).flatten(1)
-    if data.task.kind == "regression":  # an equal target is no chance
+    if data.task.kind == "regression":
         values_sC = torch.cat([data.targets_n, data.test_targets_m])[:, 0]
-        equal_s = mix_digests(equal_s, digest_samples(values_sC))
-        inputs_sF = torch.cat([inputs_sF, values_sC], 1)
+        return number_copies_with_target(equal_s, inputs_sF.numpy().T, digest_samples(values_sC))
     return number_copies(equal_s, inputs_sF.numpy().T)

@@ -69,10 +69,10 @@ def relate_rows(
     persons = find_persons(tables, content.columns, content.values, kept_R[original_k], recorded_persons)
 
     exact_R = copy_R
-    for target in (column for column in columns if column.kind == "value"):  # an equal target is no chance
+    for target in (column for column in columns if column.kind == "value"):
         target_R = pd.factorize(read_as_categories(tables, target)[kept_R])[0]
-        described = chain([target_R], (values_R[kept_R] for values_R in content.describing.values()))
-        exact_R = number_copies(mix_digests(content_R, target_R), described)
+        described = (values_R[kept_R] for values_R in content.describing.values())
+        exact_R = number_copies_with_target(content_R, described, target_R)
 
     # 2. Read whom each row is about.
     column = group if group in by_name else persons.subject
@@ -148,6 +148,16 @@ def number_copies(content_k: np.ndarray, columns: Iterable[np.ndarray]) -> np.nd
         is_copied_D = expected_D < max(limit, copy_odds)
         return np.unique(np.where(is_copied_D[place_k], first_D[place_k], alone_k), return_inverse=True)[1]
     return alone_k
+
+
+def number_copies_with_target(content_k: np.ndarray, columns: Iterable[np.ndarray], target_k: np.ndarray) -> np.ndarray:
+    """Return :func:`number_copies` for a regression, whose equal targets share ``target_k``.
+
+    An equal target tells a copy from chance, unless it follows from the inputs, as in a price list."""
+    with_target_k = mix_digests(content_k, target_k)
+    if len(np.unique(with_target_k)) == len(np.unique(content_k)):
+        return number_copies(content_k, columns)
+    return number_copies(with_target_k, chain([target_k], columns))
 
 
 def estimate_chances(codes: Sequence[np.ndarray]) -> np.ndarray:

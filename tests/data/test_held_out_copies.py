@@ -80,6 +80,14 @@ def test_an_equal_regression_target_tells_a_copy_from_chance(convert):
     assert list_rows(found, found.train_ids) | list_rows(found, found.val_ids) == set(range(70))
 
 
+@pytest.mark.parametrize("convert", [np.asarray, pd.DataFrame])
+def test_a_target_that_follows_from_few_inputs_makes_no_copies(convert):
+    orders = np.random.default_rng(0).integers(0, [4, 4, 7], (400, 3)).astype(float)
+    prices = (1 + orders[:, 0]) * (1 + orders[:, 2]) * 1.25 + 3.1 * orders[:, 1]
+    found = split((convert(orders[:300]), prices[:300], convert(orders[300:]), prices[300:]))
+    assert len(found.train_ids) + len(found.val_ids) == 300
+
+
 def test_built_in_data_keep_their_copies(monkeypatch):
     images, labels = split("digits").dataset.inputs_n[:50], np.arange(50) % 10
     twice = images.repeat(2, 1, 1, 1), images.new_tensor(labels).long().repeat(2)
