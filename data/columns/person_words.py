@@ -64,12 +64,15 @@ CONTACT = match_any(
     "mrn medicalrecord nhs ssn socialsecurity passport iban dni cpf pesel bsn pid usubjid"
 )
 ANYBODY = f"(?:{PERSON}|{MAYBE_PERSON}|{STAFF})(?:en|n|s)?"
-NAME_HEADER = re.compile(rf".*{OWN_NAME}(?<!fname)(?<!lname)\d?|{OWN_NAME}.*|.*{ANYBODY}{NAME}|{NAME}{OF}?{ANYBODY}")
+NAMED = f"(?:{ANYBODY}|owner|holder|contact|author|driver|buyer|emp|cust)"
+NAME_HEADER = re.compile(rf".*{OWN_NAME}(?<!fname)(?<!lname)\d?|{OWN_NAME}.*|.*{NAMED}{NAME}|{NAME}{OF}?{NAMED}")
 ID = match_any("id uuid guid identifier")
+PSEUDONYM = match_any("ref reference hash token barcode pseudonym")
 BEFORE_ID = match_any("individual author reviewer driver visitor buyer")  # alone, these head categories too
 NUMBER_HEADER = re.compile(
     rf"{ANYBODY}(?<!en)(?<!s){NUMBER}+|{ANYBODY}(?:nr|nummer)|{NUMBER}(?!of){OF}?{ANYBODY}(?<!s)"
-    rf"|.*(?:{ANYBODY}|{BEFORE_ID})(?:study|unique|anon)?{ID}(?:hash|\d)?|{ID}of{ANYBODY}|(?:pt|pat){ID}"
+    rf"|.*(?:{ANYBODY}|{BEFORE_ID})(?:study|unique|anon)?{ID}(?:hash|\d)?|{ID}of{ANYBODY}|{ANYBODY}{PSEUDONYM}"
+    rf"|(?:pt|pat|emp|cust|cli|stud|usr|mbr)(?:{ID}|no|nr|num)"
 )
 COUNT_HEADER = re.compile(rf"(?:n|no|nr|nbr|num|number|#){ANYBODY}|{ANYBODY}n")
 CONTACT_HEADER = re.compile(rf"(?:{ANYBODY}|{NUMBER}{OF}?)?{CONTACT}{NUMBER}?|.*(?:mrn|ssn)")
@@ -87,7 +90,7 @@ ORDINARY_WORDS = frozenset(
         "hopital ward station department school schule store shop branch filiale company firma brand marke "
         "manufacturer make model modell product produkt produit producto item artikel drug medication medikament "
         "treatment diagnosis diagnose diagnostic disease icd icd9 icd10 procedure job occupation species breed variety "
-        "team airport month"
+        "team airport month sku ean gtin upc isbn"
     ).split()
 )
 
@@ -179,7 +182,12 @@ COMMON_NAMES = frozenset(
         "sara sarah sergei simon sofia sophia sophie stefan stephanie stephen steven sunil susan susanne sven takashi "
         "thomas tim timothy tom tomasz ursula uwe vladimir walter william wolfgang yuki yusuf zeynep александр "
         "алексей анна андрей дмитрий елена иван ирина мария михаил наталья ольга сергей татьяна محمد أحمد علي فاطمة "
+        "abdul abdullah abebe adebayo amadou amara amina aminata ananya aziz budi chidi chinedu deepak dewi emeka "
+        "fatou femi hamza hussein imran ismail kamal karim khadija khalid kofi kwame lakshmi layla mamadou mariam minh "
+        "moussa musa ngozi ousmane pooja rajesh ravi reza sanjay sipho siti suresh tariq thabo vijay wei zainab "
         # surnames
+        "abubakar adeyemi banda begum bui cruz diallo diop dlamini eze hossain kamau kaur keita mensah "
+        "moyo mwangi ndiaye ndlovu nkosi okafor osei otieno pham phiri rahman rao reddy reyes santos shah traore "
         "anderson bauer becker bernard bianchi chen clark davis dubois durand dupont fernandez ferrari fischer garcia "
         "gomez gonzalez gruber gupta hansen harris hernandez hoffmann huang huber ivanov jansen jensen johansson "
         "johnson jones khan kim koch kowalski kumar lee lewis li liu lopez martinez meier meyer miller moore moreau "

@@ -40,7 +40,7 @@ def count_divided(data, unit_R):
 @pytest.mark.parametrize("name", [
     "Patient Name", "Nachname", "Patientenname", "prénom", "nom du patient", "Apellidos", "nazwisko", "ФИО",
     "姓名", "성명", "doctor", "speaker", "id_paciente", "Kundennummer", "Versicherten-Nr.", "患者编号",
-    "unique_patient_id", "PatientGUID", "pt_id", "driver_id",
+    "unique_patient_id", "PatientGUID", "pt_id", "driver_id", "emp_id", "CustNo", "patient_hash", "owner_name",
 ])  # fmt: skip
 def test_a_header_says_that_words_are_persons(name):
     assert is_headed_as_person(name, SYLLABLES[:8], is_text=True)
@@ -60,6 +60,7 @@ def test_other_headers_do_not(name, cells):
     ["x@y.org"], ["Anna Adler"], ["MÜLLER, Kurt", "Öz, Ayşe", "Ek, Ulf"], ["Dr. Vux", "Dr. Zim"], ["+49 170 1234567"],
     ["(212) 555-0100"], ["0664/1234567"], ["078-05-1120"], ["王伟", "李娜", "张秀英", "刘洋", "欧阳锋"],
     ["Ольга", "Иван", "Пётр", "Зоя", "Анна"], [f"patient {k}" for k in range(8)],
+    ["Sipho Nkosi", "Amara Diallo", "Tendai Moyo", "Nia Keita"],
 ])  # fmt: skip
 def test_cells_are_persons_under_any_header(cells):
     assert is_spelled_as_person("x7", cells)
@@ -69,6 +70,7 @@ def test_cells_are_persons_under_any_header(cells):
     ("x7", ["New York", "San Jose", "Santa Clara", "St. Paul", "Charlotte", "Boston"]), ("x7", ["min", "max"]),
     ("x7", ["10000 - 19999", "0 - 9999"]), ("x7", ["Mr.", "Mrs.", "Dr."]), ("brand", ["Hugo Boss", "Paul Smith"]),
     ("x7", ["Jan", "Feb", "Mar", "Apr", "May"]), ("x7", ["北京", "上海", "广州", "深圳", "郑州"]),
+    ("ean", ["04006381338"]),
 ])  # fmt: skip
 def test_other_cells_are_not(name, cells):
     assert not is_spelled_as_person(name, cells)
