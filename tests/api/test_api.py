@@ -102,7 +102,7 @@ def test_owners_are_counted_wherever_a_configuration_is_taken(registries, tmp_pa
 
     pictures, labels = torch.randint(0, 255, (90, 1, 8, 8), dtype=torch.uint8), torch.arange(90) % 2
     owners = Owners(torch.arange(90) % 3, ("Kiel", "Bonn", "Jena"))
-    owned = Arrays(pictures, labels, pictures, labels, Classification(("a", "b")), owners=owners)
+    owned = Arrays(pictures, labels, 255 - pictures, labels, Classification(("a", "b")), owners=owners)
     registry.DATASETS["owned"] = lambda path, options: owned
     config = Config(
         dataset_name="owned", partition="natural", model="mlp", epochs=1, min_shard=1, quiet=True, plots=False,

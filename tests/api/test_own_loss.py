@@ -91,6 +91,7 @@ def test_cascade_is_the_derivative_of_retraining_with_the_loss(train, labels, ou
     ids, step = job.train_ids[:4], 1e-3
     weights_Mn = torch.ones(8, len(job.dataset.targets_n), dtype=torch.float64)
     weights_Mn[torch.arange(8), ids.repeat(2)] += torch.tensor([-step] * 4 + [step] * 4, dtype=torch.float64)
+    weights_Mn *= job.sample_weights_n
     less, more = retrain(job, run.summary["rounds"], weights_Mn, "consensus").split(4)
     np.testing.assert_allclose(scores.iloc[run._rows(ids.numpy())], (less - more) / (2 * step), rtol=1e-4)
 
