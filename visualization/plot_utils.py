@@ -18,6 +18,7 @@ if __name__ == "__main__" and not __package__:  # as a script, Python looks for 
 import textwrap
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
+from itertools import compress
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -110,8 +111,9 @@ def draw_losses(
     comparisons = list(filter(None, map(stage_verdicts.find_comparison, groups.values()))) if is_one_run else []
     rows = []
     for title in list(dict.fromkeys(filter(None, shares))) or [""]:
-        row_curves = [curve for curve, share in zip(curves, shares, strict=True) if share in ("", title)]
-        row_groups = [group for group, share in zip(groups.values(), shares, strict=True) if share in ("", title)]
+        is_shown = _select_row(list(groups.values()), shares, title)
+        row_curves = list(compress(curves, is_shown))
+        row_groups = list(compress(groups.values(), is_shown))
         if has_results:
             finals = final_results.read_finals(row_groups, comparisons, shown.metric)
             row_curves = [replace(curve, final=final) for curve, final in zip(row_curves, finals, strict=True)]
@@ -124,6 +126,16 @@ def draw_losses(
         notes = ["the final results are those of the team's models on all owners' test samples", *notes]
     notes = [*notes, *stage_verdicts.describe_verdicts(comparisons)]
     return draw_loss_curves(rows, kinds, notes, whose="the owner's own model" if is_of_team else "")
+
+
+def _select_row(groups: Sequence[StageGroup], shares: Sequence[str], title: str) -> list[bool]:
+    """Return which stages the row of a share shows. A continued control on all samples needs a continued pruning."""
+    is_continued = [bool(compared_stages.read_pruning(group).get("first_epoch")) for group in groups]
+    has_continued = title in compress(shares, is_continued)
+    return [
+        share == title or (not share and (has_continued or not continued))
+        for share, continued in zip(shares, is_continued, strict=True)
+    ]
 
 
 def _read_curve(name: str, group: StageGroup, look: Look) -> Curve:
@@ -230,6 +242,8 @@ def _draw_panel(axes: Axes, curves: Sequence[Curve], loss: Measure, kind: str, l
         key, model = _check_logged(kind, runs), ""
     for place, (curve, has_band) in enumerate(zip(curves, _choose_bands(curves), strict=True)):
         _draw_curve(axes, curve, key, linewidth, has_band, space_marks(place, len(curves)))
+        if kind in HELD_OUT:
+            _mark_best_round(axes, curve, key, linewidth)
     style.mark_pruning(axes, runs, name_change([curve.algorithm for curve in curves]))
     axes.set(xlabel="epoch", ylabel=textwrap.fill(style.plain(_name_kind(kind, loss.units), 80), LONGEST_LINE))
     style.note_if_empty(axes)
@@ -272,6 +286,15 @@ def _draw_curve(axes: Axes, curve: Curve, key: str, linewidth: float, has_band: 
         errorbar="sd" if has_band and len(losses_ST) > 1 else None, err_kws={"alpha": 0.1, "linewidth": 0},
         markeredgecolor=look["color"], **look,
     )  # fmt: skip
+
+
+def _mark_best_round(axes: Axes, curve: Curve, key: str, linewidth: float) -> None:
+    """Draw a ring around the earlier round that a single training has returned to."""
+    if curve.final and curve.final.is_of_earlier_round and len(curve.seeds) == 1:
+        lines = [line for line in curve.seeds[0] if line["round"] in curve.final.rounds]
+        epochs_T, losses_T = style.series(lines, "epoch", key)
+        color = curve.look.get("color")
+        axes.scatter(epochs_T, losses_T, s=(6 * linewidth) ** 2, facecolors="none", edgecolors=color, zorder=5)
 
 
 def draw_stage_losses(

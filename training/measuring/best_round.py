@@ -23,6 +23,7 @@ BEFORE = "before."  # begins the names of these tensors in a checkpoint
 # Chance explains differences up to these, divided by the square root of the number of validation samples.
 CHANCE_ACCURACY = 0.4
 CHANCE_LOSS = 2.5  # relative to the best loss
+MEMORIZED = 1.0  # nats; a classifier's loss rises by more only if it is sure of many wrong answers
 
 
 class Validation(NamedTuple):
@@ -35,13 +36,14 @@ class Validation(NamedTuple):
 def is_worth_returning(best: Validation, last: Validation, samples: int) -> bool:
     """Return whether ``--keep_best`` gives up the last round for the one with the lowest validation loss.
 
-    The lowest of many losses on few samples is partly luck, so the last round must be clearly worse. It also stays if
+    The lowest of many losses on few samples is partly luck, so the last round must be clearly worse. It mostly stays if
     it is the more accurate one, because the loss rises too if a classifier only grows surer of itself."""
     if not math.isfinite(last.loss):
         return True
-    if last.accuracy > best.accuracy:
-        return False
     chance = 1 / math.sqrt(samples)
+    if last.accuracy > best.accuracy:
+        is_lucky = last.accuracy - best.accuracy <= CHANCE_ACCURACY * chance
+        return is_lucky and last.loss - best.loss > MEMORIZED
     has_lost_accuracy = best.accuracy - last.accuracy > CHANCE_ACCURACY * chance
     return has_lost_accuracy or last.loss - best.loss > CHANCE_LOSS * chance * abs(best.loss)
 

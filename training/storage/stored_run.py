@@ -161,6 +161,12 @@ def compare_settings(config: Config, run_dir: Path, record: dict[str, Any]) -> N
             f"the run {run_dir} has a different {name_flag('checked_labels')}. Trusted samples leave the training, so "
             "they need a new stage 1: repeat that run's command with this flag and another --run_name."
         )
+    if other == ["epochs"] and record["config"].get("keep_best"):
+        epochs = record["config"]["epochs"]
+        raise UsageError(
+            f"the run {run_dir} has trained {epochs:g} epochs to find its best round: give more {name_flag('epochs')} "
+            f"than that, or {advise_other_run(config, run_dir)}."
+        )
     if other:
         remedy = advise_other_run(config, run_dir) if getattr(config, "stage1_dir", None) else "another --run_name"
         raise UsageError(

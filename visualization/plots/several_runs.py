@@ -291,6 +291,7 @@ class Final:
     progress: str = ""  # what is to be said of unfinished or missing seeds
     is_unfinished: bool = False  # no seed has ended
     is_of_earlier_round: bool = False  # some seed has gone back to its best round
+    rounds: tuple[int | None, ...] = ()  # of each seed's result
 
     @property
     def remark(self) -> str:
@@ -316,7 +317,9 @@ def load_final(run_dirs: Sequence[PathLike], measure: Measure = measures.ACCURAC
     results = [RunFolder(path).read_result() for path in run_dirs]
     values = [result and (result.loss if measure.name == "loss" else result.value) for result in results]
     values_S, path = np.array(values, dtype=float), RunFolder(run_dirs[0]).predictions_path
-    final = Final(values_S, is_of_earlier_round=any(one and one.rounds < one.rounds_trained for one in results))
+    is_earlier = any(one and one.rounds < one.rounds_trained for one in results)
+    rounds = tuple(one.rounds if one else None for one in results)
+    final = Final(values_S, is_of_earlier_round=is_earlier, rounds=rounds)
     if len(results) > 1 or not results[0] or measure.name == "loss":
         return final
     if not measure.is_accuracy or not path.is_file():

@@ -76,7 +76,9 @@ def test_a_table_ends_with_its_best_round(whole):
     ((1.0, 0.8), (1.2, 0.8), 10_000, True),
     ((1.0, 0.8), (1.3, 0.8), 100, True),
     ((1.0, 0.8), (1.1, 0.75), 100, True),
-    ((1.0, 0.8), (2.0, 0.81), 100, False),  # the model has only grown surer
+    ((0.3, 0.8), (0.9, 0.81), 100, False),  # the model has only grown surer
+    ((0.94, 18 / 32), (3.75, 19 / 32), 32, True),  # one lucky sample
+    ((0.94, 0.5), (3.75, 0.6), 1000, False),
     ((1.0, 0.8), (math.nan, 0.9), 100, True),
     ((-1.0, 0.0), (-0.99, 0.0), 100, False),  # a user's loss
 ])  # fmt: skip
