@@ -44,7 +44,7 @@ def count_kept(stage):
 def test_auto_removes_confused_labels_and_marks_them(confused):
     record = load(confused.folder / "comparison_if_auto.json")
     assert record["over_stage1"][1] > 0.05 and record["over_random"][1] > 0.05
-    assert "give stage 1 --worker_weights samples" in record["verdict"]
+    assert "--worker_weights" not in record["verdict"]  # both stages weight the workers alike
     assert UNUSED_SIGN not in record["verdict"] and "rules that ignore the scores" in record["verdict"]
     without_harm = record | {"no_harm": ["none was found"]}
     assert record["verdict"].startswith("pruning by IF (triage)")
@@ -126,7 +126,7 @@ def test_an_experiment_has_both_controls_and_a_stage_is_replayed(confused, copy_
     table, log = capsys.readouterr()
     assert log.count("IF finds") == log.count("have no test for harm") == 1
     assert log.count("retrain (stage 2) for each of: random, random scores, IF, Delete\n") == 1
-    assert "share of the training samples kept" in table and "prunings, each worker's loss was weighted" in table
+    assert "share of the training samples kept" in table and "each worker's loss was weighted" not in table
     row = pd.read_csv(folder / "experiment/table.csv").set_index("kept").loc["auto"]
     assert row["IF (triage) mean"] > 0.05 + max(row["random mean"], row["random scores (triage) mean"])
     assert row["IF (triage) kept"] == row["random kept"] < 0.9

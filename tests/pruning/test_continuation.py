@@ -181,9 +181,10 @@ def test_each_model_reads_a_sample_once_while_samples_are_chosen(tmp_path, monke
 
 
 def test_the_controls_weight_the_workers_as_stage_2_does(tmp_path):
-    run = prune(tmp_path, *HALF, *CONTINUE, "--prune_scope", "global")
+    run = prune(tmp_path, *HALF, *CONTINUE, "--prune_scope", "global", "--worker_weights", "equal")
     weights = [load(stage / "config.json")["config"]["worker_weights"] for stage in sorted(run.glob("stage*"))]
     assert weights[0] != "samples" and weights[1:] == ["samples"] * 3
+    assert "give stage 1 --worker_weights samples" in load(run / "comparison.json")["verdict"]
 
 
 @pytest.mark.slow

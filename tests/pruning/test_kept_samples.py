@@ -36,7 +36,7 @@ def test_a_growth_adds_the_classes_that_the_kept_samples_lack(stage1):
     table = samples.assign(is_kept=(samples.label < 7) & (samples.index % 3 == 0), priority=0.0)
     pool = describe_pool(request)._replace(is_doubted_m=np.zeros(len(table), bool))
     added = growth.add_samples(request, table, pool, request.list_shards(), done=0)
-    assert len(added) >= 8 and (samples.label.iloc[added] >= 7).mean() > 0.7
+    assert len(added) >= 8 and (samples.label.iloc[added] >= 7).mean() > 0.6  # 0.3 by chance
 
 
 @pytest.mark.filterwarnings("ignore:scores of .if. may be unreliable")

@@ -16,6 +16,7 @@ from tests.command import arguments, load
 PINNED = load(Path(__file__).with_name("pinned_selections.json"))
 PINNED_TRIAGE = load(Path(__file__).with_name("pinned_triage.json"))
 NOISY = "--flip_labels 0.3 --max_train 400 --epochs 20 --dtype float64 --eval_every 1000 --batches equal".split()
+NOISY += "--worker_weights equal --score_formula published".split()
 
 pytestmark = pytest.mark.filterwarnings("ignore:scores of 'if'")
 
@@ -40,7 +41,10 @@ def assert_pinned(kept, pinned):
 def test_triage_and_auto_keep_the_pinned_samples(request, case):
     labels, method, scope, share = case.split()
     stage1 = request.getfixturevalue(labels)
-    stage1 = dataclasses.replace(stage1, config=dataclasses.replace(stage1.config, prune_scope=scope))
+    config = dataclasses.replace(stage1.config, prune_scope=scope)
+    if method != "if":
+        config = dataclasses.replace(config, score_formula=PruningConfig.score_formula)
+    stage1 = dataclasses.replace(stage1, config=config)
     assert_pinned(select_kept_samples(stage1, method, share if share == "auto" else float(share)), PINNED_TRIAGE[case])
 
 

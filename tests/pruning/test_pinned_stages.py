@@ -13,7 +13,7 @@ from tests.command import load, prune
 
 PINNED = Path(__file__).with_name("pinned_stages.json")
 TRAINING = "--epochs 12 --flip_labels 0.2 --dtype float64 --scheduler multistep --milestones 8 --threads 1"
-TRAINING += " --batches equal"
+TRAINING += " --batches equal --worker_weights equal"
 COMMANDS = {
     "pruning": "--pruning_algorithm if --train_ratio auto --stage2_from stage1",
     "shorter": "--pruning_algorithm if --train_ratio 0.7 --prune_scope global --stage2_epochs 9",

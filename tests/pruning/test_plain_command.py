@@ -19,5 +19,7 @@ def test_only_the_default_share_and_its_control_are_trained(tmp_path, capsys):
 
 
 def test_figures_of_unreliable_scores_say_so(tmp_path):
-    figures = list_figures(prune(tmp_path, *BY_IF[:2], "--model", "cnn", "--no-control"))
+    folder = prune(tmp_path, *BY_IF[:2], "--model", "cnn", "--no-control")
+    (folder / "workers.json").unlink()  # the verdict on workers would replace these scores in the node view
+    figures = list_figures(folder)
     assert all("ReLU" in figures[name]().get_suptitle() for name in ("node_view_if", "scores_if"))

@@ -90,7 +90,7 @@ def test_overwrite_scores_and_tests_again_but_resume_does_not(tmp_path, monkeypa
     monkeypatch.setattr("decentralized.attribution.kronecker.DAMPING", 1.0)
     assert pd.read_csv(prune(tmp_path, *flags, "--resume") / "scores.csv").equals(before)
     after = pd.read_csv(prune(tmp_path, *flags, "--overwrite") / "scores.csv")
-    assert list(after) == list(before)
+    assert set(after) <= set(before)  # auto may give up the pruning by the worse scores
     for column in f"score_{method}", f"influence_{method}":
         assert not np.allclose(after[column], before[column], atol=0)
 

@@ -139,7 +139,7 @@ def test_a_rare_class_survives_a_cover_and_is_named_where_it_does_not(tmp_path):
     rng = np.random.default_rng(0)
     y, X = (rng.random(1200) < 0.06) * 1, rng.normal(size=(1200, 6))
     X[y == 1, :3] += 1.2
-    run = train((X, y), tmp_path, val_fraction=0.3, lr=0.02)
+    run = train((X, y), tmp_path, val_fraction=0.3, lr=0.02, worker_weights="equal")
 
     def count_ill(one):
         return y[np.concatenate([worker.samples for worker in one.workers])].sum()

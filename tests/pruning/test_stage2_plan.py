@@ -26,7 +26,7 @@ from tests.pruning.test_cleaned_sequences import train_table
 @pytest.fixture(scope="module")
 def stage1(tmp_path_factory):
     """Return four epochs of three steps."""
-    flags = "--pruning_algorithm if --epochs 4 --scheduler multistep --milestones 3".split()
+    flags = "--pruning_algorithm if --epochs 4 --scheduler multistep --milestones 3 --worker_weights equal".split()
     return open_stage1(parse(PruningConfig, arguments(tmp_path_factory.mktemp("plan"), *flags), ""))
 
 
@@ -128,7 +128,7 @@ def test_the_interval_of_a_share_ends_at_one():
 @pytest.mark.slow
 def test_each_row_of_an_experiment_has_the_control_with_its_weights(tmp_path):
     flags = "--stage2_from stage1 --stage2_epochs 1 --pruning_algorithm random --train_ratio auto 0.8"
-    folder = prune(tmp_path, *flags.split()) / "experiment"
+    folder = prune(tmp_path, *flags.split(), "--worker_weights", "equal") / "experiment"
     settings = read_settings(folder, RunFolder.read_experiment(RunFolder(folder).list_experiments()[0]))
     is_weighted = {row.share: row.entries[EQUAL_STEPS].stages[0].name.endswith("by_samples") for row in settings}
     assert is_weighted == {"auto": True, 0.8: False}

@@ -51,6 +51,7 @@ def test_a_regression_has_its_interval_and_may_be_of_an_earlier_round(run):
     figure = draw_stage_losses(run)
     assert [bar.get_segments()[0][:, 0].tolist() for bar in figure.axes[1].collections] == [[4, 7], [4, 7]]
     assert "best round" in figure.get_label() and "instead of" not in figure.legends[0].texts[1].get_text()
+    assert "A ring marks" in figure.get_label() and len(figure.axes[0].collections) == 2
 
 
 def test_without_dropped_owners_the_results_are_those_of_the_remaining_test_samples(run):

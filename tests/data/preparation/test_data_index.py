@@ -415,7 +415,7 @@ def test_a_run_on_an_indexed_folder(tmp_path, monkeypatch, capsys):
     assert len({part for part, in found.values()}) == 3
     words = ["--dataset_name", "imagefolder", "--dataset_path", root, "--partition", "natural", "--model", "mlp",
              "--epochs", "8", "--batch_size", "8", "--lr", "0.05", "--results_dir", tmp_path, "--run_name", "all",
-             "--no-plots"]  # fmt: skip
+             "--no-plots", "--no-separate_tests"]  # fmt: skip
     assert main.main([str(word) for word in words]) == 0
     record, summary = (read_json(tmp_path / "all" / "stage1" / f"{name}.json") for name in ("config", "summary"))
     assert record["owners"] == ["AP", "PA"] and summary["test_macro_auroc"] > 0.9
