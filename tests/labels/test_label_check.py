@@ -75,7 +75,7 @@ def test_wrong_labels_of_every_part_come_first(tmp_path):
 @pytest.mark.slow
 def test_a_long_training_does_not_hide_wrong_labels(tmp_path):
     labels, is_wrong = flip(Y[:700], 0.15)
-    run = fit(tmp_path, (X[:700], labels), epochs=150, workers=2, wd=0.0, batches="equal")
+    run = fit(tmp_path, (X[:700], labels), epochs=150, workers=2, wd=0.0, batches="equal", worker_weights="equal")
     table = run.check_labels(quiet=True)
     trained = table.query("part == 'train'")["sample"].to_numpy()
     assert (run.predict(X[trained]) == labels[trained])[is_wrong[trained]].mean() > 0.8  # it has memorized them
@@ -133,7 +133,7 @@ def test_typos_among_several_values_of_which_some_are_missing(tmp_path, capsys):
 def test_wrong_findings_are_found_and_corrected(tmp_path):
     true = pd.DataFrame({"even": Y % 2 == 0, "large": Y > 4, "zero": Y == 0}).astype(int)
     labels = true ^ (np.random.default_rng(0).random(true.shape) < 0.02)
-    table = fit(tmp_path, (X, labels), lr=0.2).check_labels(quiet=True)
+    table = fit(tmp_path, (X, labels), lr=0.2, worker_weights="equal").check_labels(quiet=True)
     is_wrong = (labels != true).any(axis=1).to_numpy()
     assert auroc(np.arange(len(table)), is_wrong[table["sample"]]) > 0.97
     for row in table.head(10).itertuples():

@@ -16,6 +16,7 @@ from tests.training.storage.test_resume import truncate
 
 BEST, ALL = 10, 18  # rounds
 FLAGS = ("--epochs", "6", "--lr", "0.5", "--scheduler", "constant", "--eval_every", "2", "--batches", "equal")
+FLAGS += ("--worker_weights", "equal")
 NEVER = ("--patience", "9")  # has no occasion to stop the run
 COSTS = ("rounds_trained", "stopped_early", "messages", "bytes", "virtual_seconds")
 

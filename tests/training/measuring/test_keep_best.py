@@ -162,7 +162,7 @@ def test_a_stored_run_without_the_setting_is_found_and_keeps_its_last_round(tmp_
     [path] = tmp_path.glob("*/stage1/config.json")
     record = load(path)
     del record["config"]["keep_best"]
-    write_json(path, record)
+    write_json(path, record | {"format": 19})
     assert main.main([*words, "--resume"]) == 0
     assert summary(path.parent)["rounds"] == ROUNDS
 

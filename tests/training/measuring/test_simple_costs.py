@@ -84,7 +84,7 @@ def test_the_budget_is_for_all_models_with_all_their_variants():
 
 def test_a_long_training_affords_more():
     def choose(epochs, patience=0):
-        config = SimpleNamespace(all_simple_models=False, patience=patience)
+        config = SimpleNamespace(all_simple_models=False, patience=patience, ends_at_best=False)
         job = SimpleNamespace(config=config, train_ids=range(4480), sample_products=82_506)
         return simple_costs.choose_budget(job, RunFolder("stage1"), epochs)
 

@@ -238,7 +238,7 @@ def test_a_recipe_of_other_data_is_refused(tmp_path, capsys):
                 for i in range(20):
                     path = tmp_path / name / part / f"c{c}" / f"{i}.png"
                     path.parent.mkdir(parents=True, exist_ok=True)
-                    Image.new("L", (8, 8), shade + 5 * i + 3 * c).save(path)
+                    Image.new("L", (8, 8), shade + 5 * i + 3 * c + (part == "test")).save(path)
     data = ("--dataset_name", "imagefolder", "--image_size", "8", "--partition", "iid", "--batch_size", "4")
     assert value(tmp_path, *data, "--dataset_path", str(tmp_path / "one"), "--cluster", "recipes") == AWAITS
     folder = tmp_path / "run/valuation/jobs"

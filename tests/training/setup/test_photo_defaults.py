@@ -17,7 +17,7 @@ from decentralized.utils.config.pruning_flags import PruningConfig
 from tests.command import load, same_tensors
 from tests.small_networks import shrink_networks
 
-RECIPE, GENERAL = (16, "samples", "flip"), (32, "equal", "crop_flip")
+RECIPE, GENERAL = (16, "samples", "flip"), (32, "samples", "crop_flip")
 
 
 def describe(config):

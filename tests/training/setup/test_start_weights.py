@@ -92,10 +92,10 @@ def test_columns_that_do_not_match_are_named(tmp_path, wine, way):
 @pytest.mark.slow
 def test_inputs_in_other_units_are_scaled_anew_and_distant_ones_cause_a_warning(tmp_path, wine):
     X, y = wine
-    first = train(tmp_path, (X, y, X, y))  # other values would draw another test set
+    first = train(tmp_path, (X, y, X, y), separate_tests=False)  # other values would draw another test set
     for name, other in (("large", (1000 * X).add_prefix("raw ")), ("small", X / 16)):
         with says("other units, so they are scaled anew"):
-            second = continue_run("module", first, (other, y, other, y), name=name)
+            second = continue_run("module", first, (other, y, other, y), name=name, separate_tests=False)
         np.testing.assert_allclose(second.predict_proba(other), first.predict_proba(X), atol=5e-3)  # quartiles: 2 %
     with says("keep its scaling: check their units"):
         assert_same(continue_run("module", first, (X.assign(ash=1000 * X.ash), y)), first, X)
@@ -312,10 +312,11 @@ def test_parts_and_means_of_state_dicts_keep_the_outputs_of_the_model(tmp_path, 
 @pytest.mark.slow
 def test_a_plain_state_dict_is_scaled_by_the_data(tmp_path, wine):
     X, y = wine
-    first = train(tmp_path, (X, y, X, y))  # other values would draw another test set
+    first = train(tmp_path, (X, y, X, y), separate_tests=False)  # other values would draw another test set
     torch.save({**first.model.network.state_dict(), "teacher.weight": torch.ones(2)}, tmp_path / "plain.pt")
+    flags = {"name": "second", "weights": tmp_path / "plain.pt", "separate_tests": False, **STILL}
     with says("no place for teacher.weight"):
-        second = train(tmp_path, (X + 1, y, X + 1, y), name="second", weights=tmp_path / "plain.pt", **STILL)
+        second = train(tmp_path, (X + 1, y, X + 1, y), **flags)
     np.testing.assert_allclose(second.predict_proba(X + 1), first.predict_proba(X), atol=1e-4)
 
 

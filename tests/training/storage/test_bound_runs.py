@@ -212,7 +212,7 @@ def test_damaged_predictions_give_no_verdict(copy, damage, capsys):
     capsys.readouterr()
     assert main_pruned.main(arguments(copy.parent, *PRUNE, "--resume")) == 0
     assert "no confidence interval" in capsys.readouterr().err
-    assert load(copy / "comparison.json")["verdict"] is None
+    assert " points" not in (load(copy / "comparison.json")["verdict"] or "")  # losses and recalls need no predictions
 
 
 def test_a_damaged_lock_file(tmp_path, capsys):

@@ -260,7 +260,7 @@ def test_different_runs_have_different_names(tmp_path):
     names = [name_run(Config(**s)) for s in settings]
     assert len(set(names)) == len(names)
     assert all(len(name) < 200 and not set(name) & set("/: \\") for name in names)
-    assert names[0] == "digits_cnn_ring8_dirichlet0.8_batchesequal_batch_normlocal_seed0"
+    assert names[0] == "digits_cnn_ring8_dirichlet0.8_batchesequal_batch_normlocal_worker_weightsequal_seed0"
 
 
 # ---- small things that went wrong ---------------------------------------------------------------------------
@@ -340,6 +340,7 @@ def test_damaged_retrainings_are_made_again(tmp_path, damage, capsys):
 def test_an_audit_of_tiny_shards(tmp_path):
     """A removed group may leave a worker with nothing: then no group is really removed, and the audit says so."""
     words = ("--max_train", "40", "--num_workers", "20", "--partition", "iid", "--batch_size", "2")
+    words += ("--worker_weights", "equal")  # a worker of weight 0 may be idle
     run = prune(tmp_path, *words, "--audit", "--audit_groups", "3", "--audit_fraction", "0.7", "--methods", "random")
     assert command.load(run / "audit.json")["masked_vs_removed"] is None
 

@@ -19,7 +19,7 @@ def copied_rows(tmp_path):
 
 @pytest.mark.slow
 def test_samples_beyond_max_train_are_not_in_the_training_set(copied_rows):
-    flags = {"model": "mlp", "num_workers": 1, "partition": "iid", "max_train": 20}
+    flags = {"model": "mlp", "num_workers": 1, "partition": "iid", "max_train": 20, "separate_tests": False}
     job = build(Config(dataset_name="table", dataset_path=copied_rows, **flags))
     [note] = [note for note in list_data_notes(job) if "in the training set" in note]
     assert note.startswith("20 of 60 test")
@@ -30,6 +30,6 @@ def test_samples_beyond_max_train_are_not_in_the_training_set(copied_rows):
 def test_a_pruning_counts_the_copies_once(copied_rows, tmp_path, capsys):
     words = "--model mlp --num_workers 2 --epochs 1 --max_train 20 --pruning_algorithm random --train_ratio 0.5"
     paths = ["--dataset_path", copied_rows, "--results_dir", str(tmp_path)]
-    assert main_pruned.main([*words.split(), *paths, "--no-plots"]) == 0
+    assert main_pruned.main([*words.split(), *paths, "--no-plots", "--no-separate_tests"]) == 0
     said = capsys.readouterr().err
     assert said.count("of 60 test samples are also in") == said.count("20 of 60 test samples are also in") == 1
