@@ -362,7 +362,7 @@ def test_a_server_corrects_only_the_second_half_of_its_rounds():
 
 
 @pytest.mark.slow
-def test_fedavg_learns_from_unequal_scanners():
+def test_fedavg_learns_from_unequal_scanners(tmp_path):
     X, y = load_digits(return_X_y=True)
     owner = np.arange(len(y)) % 3
     gain, offset = np.array([[15, 4, 2], [0, 150, 40]])[:, owner, None, None]
@@ -373,7 +373,7 @@ def test_fedavg_learns_from_unequal_scanners():
         network = nn.Sequential(nn.Conv2d(1, 8, 3), nn.BatchNorm2d(8), nn.ReLU(), nn.Flatten(), nn.Linear(288, 10))
         run = dl.train(
             (scans[:1200], y[:1200], scans[1200:], y[1200:]), owners=(owner[:1200], owner[1200:]), model=network,
-            protocol="fedavg", epochs=8, quiet=True, **flags,
+            protocol="fedavg", epochs=8, quiet=True, results_dir=tmp_path, **flags,
         )  # fmt: skip
         return run.summary["test_accuracy"]
 

@@ -148,7 +148,8 @@ def test_runs_that_share_only_the_root_need_out():
         compare_path(["/a/stage1", "/b/stage1"])
 
 
-def test_flags(capsys):
+def test_flags(capsys, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)  # which has no latest run
     for argv in [], ["--bogus", "x"]:
         assert plot_command.main(argv) == 2
         assert capsys.readouterr().err.count("\n") == 1

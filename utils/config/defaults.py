@@ -2,7 +2,7 @@
 
 ``choose_defaults`` settles one setting after another. A flag replaces the default of its own setting. Later defaults
 are functions of the settled values, and cannot tell a flag from a default. So a flag that repeats a default changes
-nothing.
+nothing. The one exception is a table's length: if it is given, the run keeps its last round.
 
 The values are measured in docs/measurements/networks-results.md.
 """

@@ -108,7 +108,8 @@ FREE_TEXT = {"config", "ledger", "ledger_keys", "dataset_path", "drop_samples", 
              "soft_labels", "start_weights",
              "topology_file", "policy", "results_dir", "run_name", "stage1_dir", "target_column", "sites", "weights",
              "explain", "tokenizer", "text_column", "label_column", "owner_column", "group_column", "columns",
-             "missing_values", "ignore_columns", "category_columns", "corrections", "checked_labels"}  # fmt: skip
+             "missing_values", "ignore_columns", "category_columns", "corrections", "checked_labels",
+             "recorded_reading"}  # fmt: skip
 RUNS_FIRST = {"target"}  # judged only after stage 1: below
 
 

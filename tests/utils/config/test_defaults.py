@@ -47,7 +47,10 @@ def restate(draws, config):
     """Return some settings as flags: a few, or nearly all."""
     share = draws.choice([0.02, 0.1, 0.5, 1])
     settings = {name: getattr(config, name) for name in config.changing_results()}
-    return {name: value for name, value in settings.items() if value is not None and draws.random() < share}
+    flags = {name: value for name, value in settings.items() if value is not None and draws.random() < share}
+    if flags.keys() & {"epochs", "patience"}:  # a given length keeps a table's last round
+        flags["keep_best"] = config.keep_best
+    return flags
 
 
 def check_restating(seed, count):

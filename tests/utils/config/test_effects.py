@@ -30,7 +30,11 @@ EXAMPLES: dict[str, list[tuple[str, str]]] = {
         ("--batches proportional --protocol fedavg", "--batches proportional"),
         ("--batches proportional --num_workers 1", "--batches proportional"),
     ],
-    "batch_norm": [("--batch_norm shared --aggregation median", "--batch_norm shared")],
+    "batch_norm": [
+        ("--batch_norm shared --aggregation median", "--batch_norm shared"),
+        ("--batch_norm shared --protocol chained", "--batch_norm shared --protocol fedavg"),
+    ],
+    "category_columns": [("--category_columns zip", "--category_columns zip --dataset_name table")],
     "logit_adjustment": [("--logit_adjustment 1 --protocol local", "--logit_adjustment 1")],
     "history": [("--history 7", "--history 7 --dataset_name air")],
     "photo_augment": [("--photo_augment flip", "--photo_augment flip --dataset_name cifar10")],
@@ -40,9 +44,7 @@ EXAMPLES: dict[str, list[tuple[str, str]]] = {
         ("--final_average --protocol relay --mode tree", "--final_average --protocol qg"),
         ("--final_average --num_workers 1", "--final_average"),
     ],
-    "worker_weights": [
-        ("--worker_weights samples --protocol fedavg", "--worker_weights samples"),
-    ],
+    "worker_weights": [("--worker_weights samples --protocol fedavg", "--worker_weights samples")],
     "absent_workers": [("--absent_workers 0.1 --protocol fedavg", "--absent_workers 0.1")],
     "lost_messages": [
         ("--lost_messages 0.5 --protocol diloco", "--lost_messages 0.5"),

@@ -75,6 +75,7 @@ def checks_only(monkeypatch, tmp_path):
     monkeypatch.chdir(tmp_path)
     summary = {"test_accuracy": 0.5, "test_accuracy_std": 0.0, "epochs": 1.0, "rounds": 1, "seconds": 1.0, "seeds": 1}
     monkeypatch.setattr("decentralized.main.train_seeds", lambda config: (summary, []))
+    monkeypatch.setattr("decentralized.main.train_baselines", lambda *_: None)
     monkeypatch.setattr("decentralized.pruning.jobs.seed_loop.each_seed", lambda config: [config])
     monkeypatch.setattr("decentralized.main_pruned.run", lambda config, **_: {})
     monkeypatch.setattr("decentralized.utils.config.parser.make_parser", cache(make_parser))  # once for all examples

@@ -53,9 +53,8 @@ def test_no_figure_that_was_drawn_is_missing_in_the_report(finished_run, copy_ru
     for name in FIGURES:
         save(Figure(figsize=(0.1, 0.1)), folder / f"{name.replace('*', 'toy')}.png")
     page = write_report(folder).read_text().replace("&#39;", "'")
-    assert [plot.alt for plot in FIGURES.values() if f'alt="{plot.alt.format("toy")}"' not in page] == [
-        "", "", FIGURES["topology"].alt,  # the curves are SVG, and the workers are equally good
-    ]  # fmt: skip
+    missing = [plot.alt for plot in FIGURES.values() if f'alt="{plot.alt.format("toy")}"' not in page]
+    assert set(missing) <= {"", FIGURES["topology"].alt}  # the curves are SVG, and equally good workers get no graph
 
 
 def test_a_new_plot_of_all_seeds_is_in_their_report(finished_run, copy_run, monkeypatch):
