@@ -290,8 +290,8 @@ def _draw_curve(axes: Axes, curve: Curve, key: str, linewidth: float, has_band: 
 
 def _mark_best_round(axes: Axes, curve: Curve, key: str, linewidth: float) -> None:
     """Draw a ring around the earlier round that a single training has returned to."""
-    if curve.final and curve.final.is_of_earlier_round and len(curve.seeds) == 1:
-        lines = [line for line in curve.seeds[0] if line["round"] in curve.final.rounds]
+    if curve.final and curve.final.best_rounds and len(curve.seeds) == 1:
+        lines = [line for line in curve.seeds[0] if line["round"] in curve.final.best_rounds]
         epochs_T, losses_T = style.series(lines, "epoch", key)
         color = curve.look.get("color")
         axes.scatter(epochs_T, losses_T, s=(6 * linewidth) ** 2, facecolors="none", edgecolors=color, zorder=5)

@@ -149,6 +149,7 @@ def test_scores_go_through_lora(encoder, reviews, tmp_path):
 
 
 @pytest.mark.slow
+@pytest.mark.filterwarnings("ignore:the model always gives the same prediction")
 def test_trained_matrices_are_trained_further(encoder, reviews, tmp_path):
     flags = dict(context=8, workers=2, partition="iid", results_dir=tmp_path, quiet=True, plots=False)
     run = dl.train(str(reviews), model=f"hf:{encoder}", epochs=10, lr=0.02, run_name="a", **flags)

@@ -227,6 +227,7 @@ def test_the_labels_of_a_stored_run_are_checked(name, copied):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("name", ["2cb8928/digits", "aee58c9/auto", "0bc5290/early", "9de65e4/influential"])
+@pytest.mark.filterwarnings("ignore:scores of 'if' may be unreliable")
 def test_a_run_is_scored_by_if_as_it_was(copied, name):
     run, _ = copied(name)
     then = read_scores(run / "influence/if.zarr")["scores"]

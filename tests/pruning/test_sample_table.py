@@ -86,11 +86,11 @@ def test_a_pruning_by_other_numbers_gets_its_own_columns(tmp_path):
 def test_overwrite_scores_and_tests_again_but_resume_does_not(tmp_path, monkeypatch, method):
     flags = *PAIRS, "--pruning_algorithm", method, "--train_ratio", "auto"
     before = pd.read_csv(prune(tmp_path, *flags) / "scores.csv")
-    monkeypatch.setattr("decentralized.attribution.if_variants.DAMPING", 1.0)
+    monkeypatch.setattr("decentralized.attribution.if_variants.DAMPING", 0.03)
     monkeypatch.setattr("decentralized.attribution.kronecker.DAMPING", 1.0)
     assert pd.read_csv(prune(tmp_path, *flags, "--resume") / "scores.csv").equals(before)
     after = pd.read_csv(prune(tmp_path, *flags, "--overwrite") / "scores.csv")
-    assert set(after) <= set(before)  # auto may give up the pruning by the worse scores
+    assert list(after) == list(before)
     for column in f"score_{method}", f"influence_{method}":
         assert not np.allclose(after[column], before[column], atol=0)
 

@@ -209,7 +209,7 @@ class DescriptionFlags:
 
 @flag_group("data")
 class LeakFlags:
-    """What keeps the held-out samples apart from the training."""
+    """Hold the flag that keeps the held-out samples apart from the training."""
 
     separate_tests: bool = flag(
         True, help="do not train on exact copies of test and validation samples, and keep the images, clips or texts "

@@ -77,9 +77,9 @@ def describe_panels(finals: Sequence[Final]) -> list[str]:
     if not finals:
         return []
     notes = ["beside the curves is the final test result of each training"]
-    if any(final.is_of_earlier_round for final in finals):
+    if any(final.best_rounds for final in finals):
         notes.append("a result is that of the best round, which may lie before the end of its curve")
-    if any(final.is_of_earlier_round and len(final.rounds) == 1 for final in finals):
+    if any(final.best_rounds and len(final.values_S) == 1 for final in finals):
         notes.append("a ring marks such a round")
     if any(len(final.values_S) > 1 for final in finals):
         notes.append("a bar is the mean ± standard deviation of the seeds, and a small dot is one seed")

@@ -290,8 +290,7 @@ class Final:
     interval: tuple[float, float] | None = None  # of one run: 95 %, over the test samples
     progress: str = ""  # what is to be said of unfinished or missing seeds
     is_unfinished: bool = False  # no seed has ended
-    is_of_earlier_round: bool = False  # some seed has gone back to its best round
-    rounds: tuple[int | None, ...] = ()  # of each seed's result
+    best_rounds: tuple[int, ...] = ()  # of the seeds that have gone back to one
 
     @property
     def remark(self) -> str:
@@ -317,9 +316,8 @@ def load_final(run_dirs: Sequence[PathLike], measure: Measure = measures.ACCURAC
     results = [RunFolder(path).read_result() for path in run_dirs]
     values = [result and (result.loss if measure.name == "loss" else result.value) for result in results]
     values_S, path = np.array(values, dtype=float), RunFolder(run_dirs[0]).predictions_path
-    is_earlier = any(one and one.rounds < one.rounds_trained for one in results)
-    rounds = tuple(one.rounds if one else None for one in results)
-    final = Final(values_S, is_of_earlier_round=is_earlier, rounds=rounds)
+    best_rounds = tuple(one.rounds for one in results if one and one.rounds < one.rounds_trained)
+    final = Final(values_S, best_rounds=best_rounds)
     if len(results) > 1 or not results[0] or measure.name == "loss":
         return final
     if not measure.is_accuracy or not path.is_file():

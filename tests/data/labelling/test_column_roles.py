@@ -133,6 +133,7 @@ def test_a_frame_for_a_module_chooses_its_label_alike(capsys):
 
 
 @pytest.mark.parametrize("form", ["name", "series", "array"])
+@pytest.mark.filterwarnings("ignore:the model always gives the same prediction")
 def test_a_checked_column_is_no_input_of_a_module(form):
     frame = make_features().assign(label=[0, 1, 2] * 20, Expert=[0, 1, 2] * 14 + [None] * 18)
     forms = {"name": "expert", "series": frame.Expert.dropna(), "array": frame.Expert.to_numpy()}

@@ -430,6 +430,7 @@ class Kill(Observer):
 @pytest.mark.filterwarnings("ignore:the model always gives the same prediction")
 @pytest.mark.filterwarnings("ignore:only .* validation samples")
 @pytest.mark.parametrize("model", ["transformer", "gpt", "gpt_smooth"])
+@pytest.mark.filterwarnings("ignore:--lr 0.1 is large for gpt_smooth")
 def test_texts_go_all_the_way(tmp_path, model):
     """Train, kill, resume and replay to the same bits, and score by the methods that there are."""
     data = (folders if model == "transformer" else books)(tmp_path / "data")

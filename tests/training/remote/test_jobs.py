@@ -289,6 +289,7 @@ def recipe(kind: str = "retrainings", **work: object) -> Recipe:
     return Recipe(kind, "0" * 64, execution, {"nodes": [1, [2, 0]]}, work, config)
 
 
+@pytest.mark.filterwarnings("ignore:--drop_samples")
 def test_files_that_a_job_needs_are_found_from_any_folder(tmp_path, monkeypatch):
     """SLURM's jobs begin in this project's folder, wherever the command ran."""
     monkeypatch.chdir(tmp_path)

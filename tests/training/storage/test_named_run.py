@@ -58,6 +58,7 @@ def test_a_moved_run_goes_on_where_it_lies(tmp_path, named, monkeypatch):
     assert read_config(tmp_path / "results/moved/stage1")["epochs"] == 2 and not (tmp_path / "moved").exists()
 
 
+@pytest.mark.filterwarnings("ignore:the model always gives the same prediction")
 def test_python_keeps_the_data_and_the_network(tmp_path):
     path = tmp_path / "rows.csv"
     path.write_text("x,label\n" + "".join(f"{row / 7},{'ab'[row > 30]}\n" for row in range(60)))
