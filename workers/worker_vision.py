@@ -98,7 +98,8 @@ class Fleet:
         sizes = batches.sizes_N.tolist()
         cannot_pad = (self.layout.buffers or getattr(engine.model, "draws", "") == "batch") and privacy is None
         if engine.batched and batches.ragged and not batches.poisson and not isinstance(batches, Visits):
-            self._widths = sorted(set(sizes)) if cannot_pad else choose_widths(sizes, self.layout.P)
+            is_on_gpu = devices.is_accelerator(self.device)
+            self._widths = sorted(set(sizes)) if cannot_pad else choose_widths(sizes, self.layout.P, is_on_gpu)
         elif engine.batched and batches.ragged and cannot_pad:
             raise UsageError(
                 "--engine vmap cannot train this network on batches of different sizes: use --engine threads, or a "
@@ -259,7 +260,7 @@ class Fleet:
     @property
     def row_sizes(self) -> list[int]:
         """Samples in the batch of each row here."""
-        return self.per_row(self.batches.sizes_N).tolist()
+        return self.batches.sizes_N[self.owned.start : self.owned.stop].tolist() * self.replicas
 
     def collect(self, values_R: Tensor) -> Tensor:
         """Values of the rows here as values of all rows, wherever they live."""

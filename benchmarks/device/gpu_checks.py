@@ -33,6 +33,8 @@ from decentralized.benchmarks.device.gpu_probes import (
     bytes_moved,
     cascade_scores,
     command_times,
+    default_agreement,
+    default_waits,
     gossip_times,
     synchronizations,
 )
@@ -45,6 +47,8 @@ from decentralized.workers.engines.row_layout import RowLayout
 from decentralized.workers.engines.step_graph import GRAPHED_ROWS
 
 PROJECT = Path(__file__).parents[2]
+# On grey images, the quick networks have layers of odd sizes. Many small MLPs are batched.
+COMMANDS = ("--model resnet_quick --num_workers 4 --batch_size 8", "--model mlp --num_workers 64 --min_shard 2")
 Figures = Iterator[dict[str, Any]]
 
 
@@ -118,6 +122,13 @@ def pair_figure(what: str, answers: dict[str, dict[str, Any]]) -> dict[str, Any]
     return figure(what, worst, "distance", data=list(answers), same_bits=same)
 
 
+def check_defaults(task: Task) -> Figures:
+    """Compare commands with the CPU, under their defaults: unequal batches, shared statistics and adjusted logits."""
+    for flags in COMMANDS:
+        with Probe(default_agreement, flags, task.device) as probe:
+            yield pair_figure(f"{flags} = on the CPU", {"digits": probe()})
+
+
 def check_averaging(task: Task) -> Figures:
     """Average equal rows in float32, which must keep them, although the program has asked for TensorFloat-32."""
     with Probe(averaging_error, task.device) as probe:
@@ -149,6 +160,10 @@ def waiting(task: Task) -> Figures:
                 where = probe(what)
                 lines = "".join(f"; {place} x {count}" for place, count in where.items())
                 yield figure(f"waits in a {what} ({model}, {engine}){lines}", sum(where.values()), "waits", where=where)
+    for flags in COMMANDS:
+        with Probe(default_waits, flags, task.device) as probe:
+            where = probe()
+        yield figure(f"waits in a round of {flags}", sum(where.values()), "waits", where=where)
 
 
 # ---- 3. speed ------------------------------------------------------------------------------------------------
@@ -333,9 +348,10 @@ CHECKS = [
     Check("correctness-mlp", partial(correctness, network="mlp"), 120, on_cpu=True),
     Check("correctness-cnn", partial(correctness, network="cnn"), 120, on_cpu=True),
     Check("correctness-batchnorm", partial(correctness, network="batchnorm"), 120, on_cpu=True),
+    Check("correctness-defaults", check_defaults, 120, on_cpu=True),
     Check("correctness-averaging", check_averaging, 30, on_cpu=True),
     Check("correctness-amp", compare_precisions, 120, on_cpu=True),
-    Check("synchronizations", waiting, 60),
+    Check("synchronizations", waiting, 120),
     Check("speed-resnet18", partial(against_one_model, amp=False), 75),
     Check("speed-resnet18-bf16", partial(against_one_model, amp=True), 75),
     Check("speed-cnn", graph_over_loop, 60, on_cpu=True),

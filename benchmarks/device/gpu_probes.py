@@ -13,10 +13,11 @@ import gc
 import io
 import time
 import warnings
-from collections import Counter
+from collections import Counter, deque
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import replace
 from functools import cache
+from itertools import islice
 from pathlib import Path
 from typing import Any
 
@@ -39,10 +40,12 @@ from decentralized.communication.topology import build_topology
 from decentralized.data.core.batches import Batches
 from decentralized.scoring.recorded_run import RecordedRun
 from decentralized.training import trainer as training_trainer
+from decentralized.training.core.prepared_job import Job
 from decentralized.training.measuring import round_losses as training_round_losses
 from decentralized.training.protocols.gossip import Gossip
 from decentralized.training.setup.build import build
 from decentralized.utils.args import Config
+from decentralized.utils.config.parser import parse
 from decentralized.utils.errors import choose
 from decentralized.workers.mixing import is_average
 from decentralized.workers.worker_vision import Fleet
@@ -50,6 +53,7 @@ from decentralized.workers.worker_vision import Fleet
 ROUNDS, WORKERS, SMALL_BATCH = 6, 4, 8
 LR = 0.0625  # exact in float32: a recorded step reads the learning rate in that precision on a GPU
 FLEETS = 8  # made and destroyed; two recorded steps each take nine of the 32 streams that PyTorch hands out in turn
+CORRECTED_ROUNDS = 14  # shared statistics correct the steps after the tenth
 RAGGED = (5, 20, 9, 30)
 DATA = ("plain", "ragged", "augmented", "weighted")
 
@@ -153,6 +157,35 @@ def agreement(network: str, device: str) -> Callable[[str], dict[str, dict[str, 
         return {"left_mib": (memory[-1] - memory[FLEETS // 2 - 1]) / (FLEETS // 2), "living": compared(*pair)}
 
     return lambda data: leave_fleets() if data == "fleets" else measure(data)
+
+
+# ---- the defaults of the commands ----------------------------------------------------------------------------
+
+
+def build_command(flags: str, device: str) -> Job:
+    """Return the job of main.py on the digits, with all of its defaults."""
+    return build(parse(Config, [*flags.split(), "--device", device, "--quiet"], ""))
+
+
+def default_agreement(flags: str, device: str) -> Callable[[], dict[str, Any]]:
+    """Return a function that compares a command's first rounds on the device with those on the CPU, in float64."""
+
+    def train_on(place: str) -> Tensor:
+        job = build_command(f"{flags} --dtype float64 --lr {LR} --scheduler constant", place)
+        fleet = job.make_fleet()
+        deque(islice(Gossip().run(fleet, job), CORRECTED_ROUNDS), maxlen=0)
+        return fleet.layout.canonical(fleet.rows_RD.cpu())
+
+    return lambda: compared(train_on(device), train_on("cpu"))
+
+
+def default_waits(flags: str, device: str) -> Callable[[], dict[str, int]]:
+    """Return a function that finds where a round of a command waits for the GPU."""
+    job, place = build_command(flags, device), torch.device(device)
+    events, losses = Gossip().run(job.make_fleet(), job), training_round_losses.LateLosses(place)
+    for _ in range(ROUNDS):
+        losses.put(next(events))
+    return lambda: waits(place, lambda: losses.put(next(events)))
 
 
 # ---- waiting for the GPU -------------------------------------------------------------------------------------

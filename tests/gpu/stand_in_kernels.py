@@ -4,6 +4,7 @@
   own, and has neither a backward pass in evaluation mode nor a second derivative.
 - Without cuDNN their cells are single operators, which have no derivative in forward mode.
 - Fused attention draws dropout from the generator of the device, and has no second derivative.
+- cuDNN's BatchNorm reads its vectors in pieces of 16 bytes, and fails if they are not aligned to that.
 - Some operators have no deterministic implementation, and refuse where one is asked for.
 
 Sources: PyTorch's RNN.cpp, derivatives.yaml, and the documentation of ``torch.use_deterministic_algorithms``.
@@ -30,11 +31,19 @@ NOT_DETERMINISTIC = {
 }  # fmt: skip
 
 
+def is_misaligned(argument: Any) -> bool:
+    return isinstance(argument, Tensor) and argument.dim() == 1 and argument.storage_offset() * argument.itemsize % 16 > 0
+
+
 def refuses(func: Any, args: tuple) -> str | None:
-    """What CUDA says of an operator under ``torch.use_deterministic_algorithms``; None where it runs."""
-    if not torch.are_deterministic_algorithms_enabled() or not (args and getattr(args[0], "is_cuda", False)):
+    """Why CUDA refuses an operator; None where it runs."""
+    if not (args and getattr(args[0], "is_cuda", False)):
         return None
     name = func.overloadpacket.__name__
+    if "batch_norm" in name and any(is_misaligned(argument) for argument in args):
+        return f"CUDA error: misaligned address in {name}"
+    if not torch.are_deterministic_algorithms_enabled():
+        return None
     sums = name in ("cumsum", "cumsum_") and args[0].is_floating_point()
     if not (sums or name in NOT_DETERMINISTIC or func is torch.ops.aten.median.dim):
         return None

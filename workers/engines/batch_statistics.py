@@ -87,7 +87,8 @@ class MeasuringNorm(nn.Module):
                 mean, variance = mean.clone(), variance.clone()
             mean_K = mean
             if x.requires_grad or self.is_batched:  # vmap hides requires_grad
-                total_K = x.sum([0, *range(2, x.dim())])  # the gradient of a sum takes no memory, unlike that of a mean
+                # The gradient of a sum takes no memory, unlike that of a mean, or of the float32 of CUDA's autocast.
+                total_K = x.sum([0, *range(2, x.dim())], dtype=x.dtype)
                 mean_K = total_K * (x.shape[1] / x.numel())
             self.report(Call(mean_K, variance))
         return nn.functional.batch_norm(x, mean, variance, weight, bias, training, momentum, eps)

@@ -36,6 +36,7 @@ that a step updates, B batch, C outputs.
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from itertools import accumulate
 from typing import NamedTuple
 
 import torch
@@ -49,6 +50,7 @@ MOMENTUM = 0.1  # of all running means; with more, the gossiped ones follow a wo
 BACKWARD_SHARE = 0.25  # only a part, because the gossiped gradient is late on a sparse graph
 LARGEST = 3.0  # of r, 1 / r and |d|
 FIRST_STEP, LAST_STEP = 10, 20  # the corrections are faded in between these, once the running means have settled
+CUDNN_ALIGNMENT = 4  # floats: its BatchNorm reads 16 bytes at once (pytorch issue 195186)
 
 Tensors = dict[str, Tensor]
 # A worker's forward pass in training. It returns the outputs, and the batch's statistics by the names of their buffers.
@@ -172,10 +174,15 @@ class SharedStatistics:
             return torch.cat([r_K.new_full([size], missing) if tensor is None else tensor for tensor, size in found])
 
         scale_K, shift_K = join("weight", 1.0), join("bias", 0.0)
-        corrected = (scale_K * r_K).split(self.sizes), torch.addcmul(shift_K, scale_K, d_K).split(self.sizes)
+        corrected = self.split_by_layer(scale_K * r_K), self.split_by_layer(torch.addcmul(shift_K, scale_K, d_K))
         for name, scale, shift in zip(self.names, *corrected, strict=True):
             tensors[f"{name}.weight"], tensors[f"{name}.bias"] = scale, shift
         return tensors
+
+    def split_by_layer(self, values_K: Tensor) -> list[Tensor]:
+        """Return each layer's values. A piece that cuDNN could not read where it lies is copied."""
+        pieces = zip(accumulate(self.sizes, initial=0), values_K.split(self.sizes), strict=False)
+        return [piece.clone() if start % CUDNN_ALIGNMENT else piece for start, piece in pieces]
 
 
 def follow_own_means(
