@@ -71,7 +71,10 @@ class Walks:
         self.engine = job.engine
         if job.engine.batched:
             layout = RowLayout(job.model, align=GPU_ALIGNMENT)
-            self.engine = Engine(job.model, layout, job.engine.name, job.engine.threads, job.engine.autocast)
+            self.engine = Engine(
+                job.model, layout, job.engine.name, job.engine.threads, job.engine.autocast,
+                winograd=job.engine.winograd,
+            )  # fmt: skip
         self.fleet = WalkingFleet(
             self.engine,
             torch.zeros(self.engine.layout.D, dtype=job.initial_ND.dtype, device=job.initial_ND.device),

@@ -62,7 +62,8 @@ REFUSED_VALUES = {
     ("tokenizer", "bpe"): "it would be learned from all owners' texts; use bytes, hf:NAME or a tokenizer.json",
     ("chain_order", "policy"): TOGETHER,
 }
-OF_EXECUTION = ("recipe", "channels_last", "batch_parts")  # the team's, though records do not count them as settings
+# These are the team's, though records do not count them as settings.
+OF_EXECUTION = ("recipe", "channels_last", "batch_parts", "winograd")
 
 
 @dataclass(frozen=True)

@@ -96,6 +96,7 @@ def recall_defaults(team: Team, flags: Mapping[str, Any], folder: Path | None) -
     plain = {} if team.terms.format >= FIRST_WITH_REMEDIES else {name: getattr(Config, name) for name in REMEDIES}
     plain["separate_tests"] = False  # the owners keep their splits
     plain["keep_best"] = False  # whose sum the journal of an older team lacks
+    plain["winograd"] = False
     if team.terms.privacy is not None:  # its record is written at the end
         return {"pretrained": str(flags.get("model")).startswith("hf:"), "separate_tests": False}
     if folder is None or not RunFolder(folder).stage1.has_run:

@@ -70,6 +70,7 @@ def upgrade_settings(stored: Mapping[str, Any], run_format: int) -> Json:
         settings.setdefault("sample_rate", 8000)  # which now follows the files
     if re.fullmatch(OWN_DATA, str(stored.get("dataset_name"))):
         settings.setdefault("separate_tests", False)  # the run keeps its split
+    settings.setdefault("winograd", False)
     if stored.get("tensorboard"):
         settings["log"] = list(dict.fromkeys([*stored.get("log", ()), "tensorboard"]))
     for name in ("model", "model_B"):

@@ -101,7 +101,10 @@ class Derivatives:
         self.fleet, self.engine = fleet, engine or fleet.engine
         self.layout = self.engine.layout
         self._task = fleet.samples.task
-        self._networks = {train: opened(self.engine.model, train, self.engine.batched) for train in (True, False)}
+        self._networks = {
+            True: opened(self.engine.model, True, self.engine.batched),  # second derivatives gain nothing by Winograd
+            False: opened(self.engine.model, False, self.engine.batched, self.engine.winograd),
+        }
         self._rates = {
             f"{name}.{kind}": module.momentum
             for name, module in self.engine.model.named_modules()

@@ -11,6 +11,7 @@ from torch.nn.utils import parametrizations
 from decentralized.networks.frozen_parts import is_fixed
 from decentralized.workers.engines.batch_statistics import Call, MeasuringNorm, mix_in
 from decentralized.workers.engines.row_layout import shell
+from decentralized.workers.winograd import use_winograd
 
 
 class OpenBatchNorm(MeasuringNorm):
@@ -108,9 +109,9 @@ class OpenWeightNorm(nn.Module):
         return weight_v * (weight_g / torch.norm_except_dim(weight_v, 2, self.dim))
 
 
-def opened(model: nn.Module, train: bool, vmapped: bool = False) -> nn.Module:
+def opened(model: nn.Module, train: bool, vmapped: bool = False, winograd: bool = False) -> nn.Module:
     """A :func:`shell` of the network with the Open modules in place of PyTorch's (same names)."""
-    model = shell(model, train)
+    model = use_winograd(shell(model, train)) if winograd else shell(model, train)
     for name, module in list(model.named_modules()):
         if hasattr(module, "fused"):
             module.fused = False

@@ -134,4 +134,4 @@ def keep_head_in_float32(network: nn.Module) -> Iterator[None]:
 def attach_network(job: Job, model_D: Tensor) -> nn.Module:
     """Return a copy of the job's network in evaluation mode, whose tensors are views of this row."""
     network = copy.deepcopy(job.model).to(job.samples.dtype).to(model_D.device).eval()
-    return job.engine.layout.attach(network, model_D.detach())
+    return job.engine.layout.attach(job.engine.speed_up(network), model_D.detach())

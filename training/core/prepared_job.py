@@ -51,7 +51,7 @@ class Execution:
     recorded in config.json, and reused by resume, replay, audit and stage 2.
 
     ``backward_share``: of shared statistics. ``largest_pass``: a batch of more samples is computed in several passes
-    (None: never)."""
+    (None: never). ``winograd``: see :mod:`workers.winograd`."""
 
     device: str
     engine: str
@@ -60,10 +60,11 @@ class Execution:
     batch_parts: int = 1
     backward_share: float = BACKWARD_SHARE
     largest_pass: int | None = None
+    winograd: bool = False
 
     def __post_init__(self) -> None:
         kinds = {"device": str, "engine": str, "threads": int, "channels_last": bool, "batch_parts": int}
-        kinds["backward_share"] = float
+        kinds |= {"backward_share": float, "winograd": bool}
         odd = [name for name, kind in kinds.items() if type(getattr(self, name)) is not kind]
         counts = [self.threads, self.batch_parts]
         if self.largest_pass is not None:

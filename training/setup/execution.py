@@ -21,6 +21,7 @@ from decentralized.utils.process.command import undo_at_end
 from decentralized.utils.process.devices import keep_products_exact, make_cudnn_deterministic, set_tf32
 from decentralized.utils.process.machine import cores
 from decentralized.utils.registry import OPTIMIZERS, load
+from decentralized.workers import winograd
 from decentralized.workers.derivatives import piece_size
 from decentralized.workers.engines.engine import IN_PARTS, Engine, cuts_batches
 from decentralized.workers.optimizers import Optimizer
@@ -148,7 +149,18 @@ def choose_new_execution(config: Config, model: nn.Module, samples: Samples, bat
         engine = adapt_engine(engine, device.type, may_record=not config.ledger)  # a signed run cannot fall back
     parts = choose_batch_parts(config, model, samples, batches, engine, threads * processes)
     largest_pass = max(BATCHES_A_PASS * config.batch_size, piece_size(samples))
-    return Execution(name_device(device), engine, threads, channels_last, parts, largest_pass=largest_pass)
+    is_winograd = distributed.share_json(channels_last and choose_winograd(config, model, device))
+    return Execution(
+        name_device(device), engine, threads, channels_last, parts, largest_pass=largest_pass, winograd=is_winograd
+    )
+
+
+def choose_winograd(config: Config, model: nn.Module, device: torch.device) -> bool:
+    """Return whether a new run uses Winograd's convolution: by default where its gain is measured."""
+    is_plain = device.type == "cpu" and config.dtype == "float32" and not config.amp
+    if not is_plain or not winograd.list_suitable_layers(model):
+        return False
+    return winograd.is_faster_here() if config.winograd is None else config.winograd
 
 
 def name_device(device: torch.device) -> str:
@@ -212,7 +224,7 @@ def make_engine(config: Config, model: nn.Module, execution: Execution, may_pad_
     """Return what executes the steps of a run."""
     engine = Engine.on(
         find_device(execution.device), model, execution.engine, execution.threads, execution.channels_last,
-        autocast_of(config), execution.batch_parts, may_pad_rows,
+        autocast_of(config), execution.batch_parts, may_pad_rows, execution.winograd,
     )  # fmt: skip
     engine.largest_pass = execution.largest_pass
     engine.may_fall_back = config.engine == "auto" and not config.ledger

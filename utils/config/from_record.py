@@ -92,7 +92,7 @@ def recorded_fields(source: str, record: dict[str, dict[str, Any]], config_class
     values, execution = dict(record["config"]), dict(record["execution"])
     if execution.get("engine") == "graph" and values.get("engine") == "auto":
         del execution["engine"]  # chosen for a GPU, which may not be here
-    names = ("engine", "threads", "channels_last", "batch_parts")
+    names = ("engine", "threads", "channels_last", "batch_parts", "winograd")
     values |= {name: execution[name] for name in names if name in execution}
     hints, here = read_type_hints(config_class), marked(config_class, "here")
     unknown = sorted(set(values) - set(hints))

@@ -139,6 +139,11 @@ class MachineFlags:
         None, help="use the channels_last memory format for convolutions (default: on)", changes_results=False,
         when=CONVOLUTIONS,
     )
+    winograd: bool | None = flag(
+        None, help="compute 3x3 convolutions by Winograd's method, which needs fewer multiplications. It acts on a "
+        "CPU, in float32 (default: on if the processor has AVX2, but not AVX-512)", changes_results=False,
+        when=CONVOLUTIONS,
+    )
     batch_parts: int | None = flag(
         None, help="cut each batch into N parts that threads compute in parallel. This helps runs with fewer workers "
         "than threads (default: chosen from the network and the batch size)", check=POSITIVE, changes_results=False,

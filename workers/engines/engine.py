@@ -46,6 +46,7 @@ from decentralized.workers.engines.row_layout import (
 )
 from decentralized.workers.engines.shared_statistics import OfWorker, SharedStatistics
 from decentralized.workers.engines.step_batch import Batch
+from decentralized.workers.winograd import use_winograd
 
 R = TypeVar("R")
 
@@ -71,6 +72,7 @@ class Engine:
     ``autocast``: dtype of mixed precision (bfloat16) or None. ``vmap_chunk``: most workers of a chunk of 'vmap'.
     ``parts``: parts that a worker's batch is cut into, for threads that would idle (of 'threads' and 'loop').
     ``largest_pass``: a batch of more samples is computed in several passes, to save memory (None: never).
+    ``winograd``: whether convolutions are computed as :mod:`workers.winograd` does.
     """
 
     model: nn.Module
@@ -81,6 +83,7 @@ class Engine:
     vmap_chunk: int = VMAP_CHUNK
     parts: int = 1
     largest_pass: int | None = None
+    winograd: bool = False
     local: threading.local = field(default_factory=threading.local, repr=False)
     _pool: ThreadPoolExecutor | None = field(default=None, repr=False)
     _kept: dict[Hashable, tuple] = field(default_factory=dict, repr=False)
@@ -95,7 +98,7 @@ class Engine:
             raise UsageError(f"unknown engine '{self.name}'. Choose from: {', '.join(ENGINES)}.")
         devices.keep_freed_memory()
         # Parameters are handed in at every call, so the modules need no memory of their own.
-        self._templates = {train: shell(self.model, train) for train in (True, False)}
+        self._templates = {train: self.speed_up(shell(self.model, train)) for train in (True, False)}
         self.sharing = SharedStatistics(self.model, self.layout) if self.layout.sharing else None
         let_layers_measure(self._templates[True], self.batched)
         self._ties = ties_of(self.model)
@@ -123,11 +126,17 @@ class Engine:
         autocast: torch.dtype | None = None,
         parts: int = 1,
         may_pad_rows: bool = True,
+        winograd: bool = False,
     ) -> Engine:
         """The engine of that name as it suits a device."""
         on_gpu = devices.is_accelerator(device)
         layout = RowLayout(model, channels_last, GPU_ALIGNMENT if on_gpu and may_pad_rows else 1)
-        return cls(model, layout, name, threads, autocast, GPU_VMAP_CHUNK if on_gpu else VMAP_CHUNK, parts)
+        vmap_chunk = GPU_VMAP_CHUNK if on_gpu else VMAP_CHUNK
+        return cls(model, layout, name, threads, autocast, vmap_chunk, parts, winograd=winograd)
+
+    def speed_up(self, copied_model: nn.Module) -> nn.Module:
+        """Give a copy of the network the convolutions of this engine, and return it."""
+        return use_winograd(copied_model) if self.winograd else copied_model
 
     @property
     def batched(self) -> bool:
