@@ -27,7 +27,7 @@ from torch import Tensor, nn
 # Where the polynomials are evaluated. Symmetric points make the transforms sparse, and these round the least.
 POINTS = {2: (0, 1, -1), 4: (0, 2 / 3, -2 / 3, 3 / 2, -3 / 2)}
 MOST_TILES = 1024  # of an image: the sparse matrices take 13 kB for each
-PIECE = 256  # tiles that are computed at a time, so that they stay in the cache
+PIECE = 384  # the most tiles that are computed at a time, so that they stay in the cache
 
 
 class BlockDiagonal:
@@ -89,13 +89,18 @@ def make_transform(
 
 
 class Plan(NamedTuple):
-    """Hold the transforms of a layer, and the number of images that are computed at a time."""
+    """Hold the transforms of a layer, and the most images that are computed at a time."""
 
     m: int
     inputs: Transform
     filters: Transform
     outputs: Transform
     piece: int
+
+    def cut(self, B: int) -> list[slice]:
+        """Return even pieces of a batch."""
+        size = math.ceil(B / math.ceil(B / self.piece))
+        return [slice(first, first + size) for first in range(0, B, size)]
 
 
 @lru_cache(64)
@@ -108,7 +113,7 @@ def make_plan(m: int, H: int, W: int, K: int, dtype: torch.dtype) -> Plan:
     interpolation = np.linalg.inv(evaluate(m + 2)).T
     interpolation[abs(interpolation) < 1e-12] = 0
     counts = math.ceil(H / m), math.ceil(W / m)
-    piece = math.ceil(PIECE / math.prod(counts))
+    piece = max(1, PIECE // math.prod(counts))
     return Plan(
         m,
         make_transform(interpolation, (H, W), counts, 1, piece, dtype),
@@ -131,8 +136,7 @@ def convolve(images_BCHW: Tensor, filters_KC33: Tensor, plan: Plan) -> Tensor:
     filters_QCK = plan.filters.to_tiles(filters_KC33).mT
     K = len(filters_KC33)
     outputs_BKHW = images_BCHW.new_empty_strided((B, K, H, W), (H * W * K, 1, W * K, K))
-    for first in range(0, B, plan.piece):
-        piece = slice(first, first + plan.piece)
+    for piece in plan.cut(B):
         tiles_QTC = plan.inputs.to_tiles(images_BCHW[piece])
         outputs_BKHW[piece] = plan.outputs.to_pixels(multiply(tiles_QTC, filters_QCK))
     return outputs_BKHW
@@ -149,8 +153,7 @@ def differentiate(
     if needs_images:
         filters_QKC = plan.filters.to_tiles(filters_KC33)
         of_images_BCHW = torch.empty_like(images_BCHW)
-    for first in range(0, len(images_BCHW), plan.piece):
-        piece = slice(first, first + plan.piece)
+    for piece in plan.cut(len(images_BCHW)):
         tiles_QTK = plan.outputs.to_tiles(gradient_BKHW[piece])
         if of_images_BCHW is not None:
             of_images_BCHW[piece] = plan.inputs.to_pixels(multiply(tiles_QTK, filters_QKC))
@@ -200,16 +203,10 @@ def choose_tile(B: int, C: int, K: int, H: int, W: int) -> int | None:
     if width < 20 or tiles > MOST_TILES:
         return None
     is_filled = H * W >= 0.75 * 16 * tiles
-    if is_filled and B * tiles >= count_fewest_tiles(width):
+    fewest_tiles = 64 if width < 64 else 32 if width <= 128 else 128  # narrow layers pay for calls, wide for filters
+    if is_filled and B * tiles >= fewest_tiles:
         return 4
     return 2 if width >= 64 and B * H * W >= 128 else None
-
-
-def count_fewest_tiles(width: float) -> int:
-    """Return the tiles from which F(4) pays. Narrow layers pay for calls, and wide ones for their filters."""
-    if width < 64:
-        return 128
-    return 32 if width <= 128 else 128
 
 
 class WinogradConv2d(nn.Conv2d):

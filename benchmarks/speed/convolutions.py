@@ -11,6 +11,7 @@ of one model on batches that lie ready, in channels_last. All sides take turns, 
 from __future__ import annotations
 
 import copy
+import time
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
@@ -43,7 +44,7 @@ CASES = {
     "if": ("features", TUNED),
     "dice": ("products", TUNED),
 }
-IMAGES, PASSED = 3000, 128
+IMAGES, PASSED = 3000, 64
 PLAIN_BATCH = 16  # of a pass: the fastest of 8, 16, 32 and 128
 
 Work = Callable[[], object]
@@ -61,6 +62,7 @@ def main(options: Options) -> Report:
     """Print the speed of each case as a multiple of plain PyTorch's."""
     images = write_images(options.folder)
     torch.backends.mkldnn.enabled = options.onednn  # type: ignore[assignment]
+    clock = time.process_time if options.threads == 1 else time.perf_counter
     yield Table(["case", "plain PyTorch, seconds", "speed with --no-winograd", "speed with --winograd"])
     for name in options.cases:
         work, flags = CASES[name]
@@ -68,8 +70,8 @@ def main(options: Options) -> Report:
         sides = {}
         for choice in ("--no-winograd", "--winograd"):
             job = build(parse(Config, [*words, choice, "--dataset_path", str(images)], ""))
-            sides[choice] = partial(time_calls, prepare_work(job, work))
-        sides["plain"] = partial(time_on_threads, prepare_plain_work(job, work), options.threads)
+            sides[choice] = partial(time_calls, prepare_work(job, work), clock=clock)
+        sides["plain"] = partial(time_on_threads, prepare_plain_work(job, work), options.threads, clock)
         seconds = take_warm_turns(sides, options.turns)
         plain = seconds.pop("plain")
         yield [name, f"{median(plain):.2f}", *(f"{median_ratio(plain, ours):.2f}" for ours in seconds.values())]
@@ -83,10 +85,10 @@ def write_images(folder: Path) -> Path:
     return folder / "images.npz"
 
 
-def time_on_threads(work: Work, threads: int) -> float:
+def time_on_threads(work: Work, threads: int, clock: Callable[[], float]) -> float:
     """Return the seconds of some work whose operators use so many threads."""
     torch.set_num_threads(threads)
-    seconds = time_calls(work)
+    seconds = time_calls(work, clock=clock)
     torch.set_num_threads(1)
     return seconds
 

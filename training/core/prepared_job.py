@@ -51,7 +51,8 @@ class Execution:
     recorded in config.json, and reused by resume, replay, audit and stage 2.
 
     ``backward_share``: of shared statistics. ``largest_pass``: a batch of more samples is computed in several passes
-    (None: never). ``winograd``: see :mod:`workers.winograd`."""
+    (None: never). ``winograd``: see :mod:`workers.winograd`. ``skips_whitening``: see :mod:`networks.shared_norms`.
+    The defaults are those of runs that have recorded none."""
 
     device: str
     engine: str
@@ -61,10 +62,11 @@ class Execution:
     backward_share: float = BACKWARD_SHARE
     largest_pass: int | None = None
     winograd: bool = False
+    skips_whitening: bool = False
 
     def __post_init__(self) -> None:
         kinds = {"device": str, "engine": str, "threads": int, "channels_last": bool, "batch_parts": int}
-        kinds |= {"backward_share": float, "winograd": bool}
+        kinds |= {"backward_share": float, "winograd": bool, "skips_whitening": bool}
         odd = [name for name, kind in kinds.items() if type(getattr(self, name)) is not kind]
         counts = [self.threads, self.batch_parts]
         if self.largest_pass is not None:

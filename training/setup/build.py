@@ -24,7 +24,7 @@ from decentralized.networks.frozen_parts import list_fixed_statistics, list_shar
 from decentralized.networks.lora import add_lora
 from decentralized.networks.own_forms import has_one_logit, try_network
 from decentralized.networks.randomness import hashed, is_random
-from decentralized.networks.shared_norms import share_statistics
+from decentralized.networks.shared_norms import share_statistics, skip_whitening
 from decentralized.networks.trial_pass import check_network, mark_head
 from decentralized.storage.formats import FORMAT
 from decentralized.storage.provenance import provenance
@@ -188,6 +188,8 @@ def build_on_split(
         share_statistics(models[0], (execution or Execution).backward_share)
 
     execution = execution or choose_new_execution(config, models[0], samples, batches)
+    if execution.skips_whitening:
+        skip_whitening(models[0])
     engine = make_engine(config, models[0], execution, may_pad_rows)
     samples, test_samples = (
         dataclasses.replace(part, channels_last=execution.channels_last).to(device) for part in (samples, test_samples)

@@ -151,8 +151,9 @@ def choose_new_execution(config: Config, model: nn.Module, samples: Samples, bat
     largest_pass = max(BATCHES_A_PASS * config.batch_size, piece_size(samples))
     is_winograd = distributed.share_json(channels_last and choose_winograd(config, model, device))
     return Execution(
-        name_device(device), engine, threads, channels_last, parts, largest_pass=largest_pass, winograd=is_winograd
-    )
+        name_device(device), engine, threads, channels_last, parts, largest_pass=largest_pass, winograd=is_winograd,
+        skips_whitening=True,
+    )  # fmt: skip
 
 
 def choose_winograd(config: Config, model: nn.Module, device: torch.device) -> bool:

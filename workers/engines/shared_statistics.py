@@ -86,6 +86,7 @@ class SharedStatistics:
         layers = list_shared_norms(model)
         self.names = list(layers)
         self.backward_share = vars(layers[self.names[0]])["backward_share"]
+        self.skipped_backward = {name for name, layer in layers.items() if "is_skipped_backward" in vars(layer)}
         offsets = {entry.name: entry.offset - layout.P for entry in layout.buffers}
         self.sizes = [len(layer.get_buffer("running_mean")) for layer in layers.values()]
         places = [
@@ -176,6 +177,8 @@ class SharedStatistics:
         scale_K, shift_K = join("weight", 1.0), join("bias", 0.0)
         corrected = self.split_by_layer(scale_K * r_K), self.split_by_layer(torch.addcmul(shift_K, scale_K, d_K))
         for name, scale, shift in zip(self.names, *corrected, strict=True):
+            if name in self.skipped_backward:
+                scale, shift = scale.detach(), shift.detach()
             tensors[f"{name}.weight"], tensors[f"{name}.bias"] = scale, shift
         return tensors
 
