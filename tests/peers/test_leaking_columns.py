@@ -47,7 +47,7 @@ def test_a_declared_column_of_names_stays(tmp_path):
     assert "name" in list_inputs(agree(tmp_path, tables, "--category_columns name"))
 
 
-@pytest.mark.parametrize(("header", "names"), [("mom", UNKNOWN_NAMES[:6]), ("study_id", list(range(6)))])
+@pytest.mark.parametrize(("header", "names"), [("mom", UNKNOWN_NAMES[:6]), ("case_file_id", list(range(6)))])
 def test_all_stop_before_values_are_sent_if_one_owner_is_unsure(tmp_path, monkeypatch, header, names):
     shared = []
     monkeypatch.setattr(LocalPool, "share", lambda _, records: shared.extend(records) or dict(enumerate(records)))

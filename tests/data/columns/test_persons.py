@@ -152,7 +152,10 @@ DRINKS = ["Flat White", "Iced Latte", "Green Tea", "Hot Chocolate", "Bloody Mary
 @pytest.mark.parametrize(("name", "cells"), [
     ("name", DRINKS), ("sku", [f"AB{k:03}" for k in range(60)]), ("machine_id", range(60)), ("n_child", range(7)),
     ("name", SYLLABLES), ("movieId", range(100, 160)), ("futime", range(1000, 1060)), ("no_of_guest", range(60)),
-    ("passenger", range(7)), ("employee", range(1, 12)),
+    ("passenger", range(7)), ("employee", range(1, 12)), ("study_id", range(3)),
+    ("name", [f"{size} {drink}" for size in ("Small", "Medium", "Large") for drink in DRINKS]),
+    ("name", ["Claw hammer", "Wood saw", "Tape measure", "Spirit level", "Hex key", "Paint brush"]),
+    ("name", ["Oak Street", "Lake Park", "Old Town", "Port Road", "West End", "North Gate"]),
 ])  # fmt: skip
 def test_things_and_counts_are_no_persons_although_their_rows_are_alike(tmp_path, name, cells):
     visits = make_visits(name, np.resize(cells, 60))
@@ -166,9 +169,20 @@ def test_small_numbers_are_persons_under_a_header_that_cannot_count(tmp_path, na
     assert get_kinds(data)[name] == "left out" and count_divided(data, WHO % 10) == 0
 
 
-def test_rare_full_names_are_persons_if_each_has_one_age(tmp_path):
-    data = read(tmp_path, make_visits("name").assign(age=20 + WHO % 47))
-    assert get_kinds(data)["name"] == "left out" and count_divided(data, WHO) == 0
+@pytest.mark.fast_cases(2)
+@pytest.mark.parametrize(("name", "cells"), [
+    ("name", UNKNOWN_NAMES[:6]), ("study_id", range(1000, 1060)), ("name", UNKNOWN_NAMES),
+    ("Nom", [f"{one.upper()}ULO, {one}a" for one in SYLLABLES]), ("name", [one.lower() for one in UNKNOWN_NAMES]),
+    ("StudyID", [f"S-{k:03}" for k in range(60)]), ("record_id", range(60)),
+])  # fmt: skip
+def test_rare_full_names_and_the_ids_of_a_study_are_persons(tmp_path, name, cells):
+    data = read(tmp_path, make_visits(name, np.resize(cells, 60), noise=10))
+    assert get_kinds(data)[name] == "left out" and count_divided(data, WHO % len(cells)) == 0
+
+
+def test_the_studies_of_one_patient_stay_together(tmp_path):
+    data = read(tmp_path, make_visits("patient_id", range(60)).assign(study_id=np.arange(300) // 2))
+    assert get_kinds(data)["study_id"] == "left out" and count_divided(data, WHO) == 0
 
 
 # ---- copies
