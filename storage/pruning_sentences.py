@@ -283,8 +283,8 @@ def _describe_fallback(record: Mapping[str, Any]) -> list[str]:
 
 def describe_fallback(model: str = "stage 1", losses: Sequence[float] | None = None) -> str:
     """Return why ``auto`` keeps a model on all samples. ``losses``: the validation losses of it and of stage 2."""
-    numbers = "" if losses is None else f" ({LOSS.format(losses[1])} against {LOSS.format(losses[0])})"
-    reason = f"stage 2 has a higher validation loss{numbers}, and no clearly higher validation accuracy"
+    numbers = "" if losses is None else f" (error {LOSS.format(losses[1])} against {LOSS.format(losses[0])})"
+    reason = f"on the validation set, stage 2 has worse probabilities{numbers}, and no clearly higher accuracy"
     return f"auto keeps {model} and removes no sample: {reason}"
 
 

@@ -491,7 +491,7 @@ class Run:
         random pruning.
 
         ``keep="auto"`` removes just the harmful samples and the wrong labels. The result is this run if there are
-        none, or if the new model has a higher validation loss and no clearly higher accuracy.
+        none, or if the new model has a higher Brier score on the validation set and no clearly higher accuracy.
 
         The default ``selection`` of a classifier is ``"triage"``: it removes these samples first. Of the rest, it keeps
         the most influential samples, or a cover if few stay. Other tasks use ``"cover"``. You can also pass

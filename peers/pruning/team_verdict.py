@@ -41,7 +41,7 @@ from decentralized.training.measuring.guessing import is_guessing_classes
 from decentralized.training.measuring.owner_figures import compute_answers
 from decentralized.utils.registry import AUTO, AUTO_SELECTION
 from decentralized.utils.statistics import FEWEST_TO_COMPARE
-from decentralized.workers.evaluation import losses_of_each, predictions
+from decentralized.workers.evaluation import compute_outputs, losses_of_each, predictions
 
 ALL, PRUNED, RANDOM = range(3)
 ACCURACY = Metric()
@@ -157,13 +157,13 @@ def compare_models(
 
 def check_for_fallback(job: TeamJob, models: Sequence[Tensor], size: int, pool: LinkedPool) -> list[float] | None:
     """Return the validation losses of both stages if ``auto`` hands back stage 1. ``size``: own samples that judge."""
-    ids_v = job.val_ids[:size]
-    losses_2v, hits_2v = np.zeros((2, 0)), np.zeros((2, 0), dtype=bool)
+    own_sums = ValidationSums(0, 0, 0, 0, 0)
     if size:
-        models_2D = torch.cat([models[ALL], models[PRUNED]])
-        losses_2v = losses_of_each(job.engine, models_2D, job.samples, ids_v).cpu().numpy()
-        hits_2v = (predictions(job.engine, models_2D, job.samples, ids_v).cpu() == job.dataset.targets_n[ids_v]).numpy()
-    sums = ValidationSums(*pool.add([np.array(sum_validation(losses_2v, hits_2v), dtype=float)]).tolist())
+        ids_v = job.val_ids[:size]
+        stage1_1vC = compute_outputs(job.engine, models[ALL], job.samples, ids_v)
+        stage2_1vC = compute_outputs(job.engine, models[PRUNED], job.samples, ids_v)
+        own_sums = sum_validation(stage1_1vC, stage2_1vC, job.dataset.targets_n[ids_v])
+    sums = ValidationSums(*pool.add([np.array(own_sums, dtype=float)]).tolist())
     return [sums.stage1_loss / sums.samples, sums.stage2_loss / sums.samples] if should_fall_back(sums) else None
 
 

@@ -64,11 +64,11 @@ def compare_losses(before_m: np.ndarray, after_m: np.ndarray) -> dict[str, Any]:
 
 def validate_stages(before: FinishedRun, after: FinishedRun) -> ValidationSums:
     """Return the results of two classifiers on the validation samples."""
-    losses, hits = [], []
-    for run in before, after:
-        job = run.job
-        outputs_RvC = compute_outputs(job.engine, prepare_check(run).read_final_models(), job.samples, job.val_ids)
-        labels_Rv = job.samples.targets_n[job.val_ids].expand(len(outputs_RvC), -1)
-        losses.append(job.samples.task.losses(outputs_RvC.double(), labels_Rv).mean(0))
-        hits.append(outputs_RvC.mean(0).argmax(1) == labels_Rv[0])
-    return sum_validation(torch.stack(losses).cpu().numpy(), torch.stack(hits).cpu().numpy())
+    labels_v = before.job.samples.targets_n[before.job.val_ids]
+    return sum_validation(_compute_validation_outputs(before), _compute_validation_outputs(after), labels_v)
+
+
+def _compute_validation_outputs(run: FinishedRun) -> torch.Tensor:
+    """Return the outputs [R, v, C] of a run's final models."""
+    job = run.job
+    return compute_outputs(job.engine, prepare_check(run).read_final_models(), job.samples, job.val_ids)

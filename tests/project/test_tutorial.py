@@ -48,6 +48,7 @@ def test_a_messy_folder_becomes_a_corrected_and_exported_model(tmp_path, monkeyp
 
     first, corrected = tmp_path / "results" / "first", tmp_path / "results" / "corrected"
     assert load(first / "comparison.json")["over_stage1"][0] > 0
+    assert "fallbacks" not in load(first / "comparison.json")
     copies = pd.read_csv(first / "copies.csv").groupby("group")
     assert len(copies) == 24
     assert (copies.part.nunique() == 1).all()

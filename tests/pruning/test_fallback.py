@@ -7,6 +7,7 @@ import math
 import numpy as np
 import pandas as pd
 import pytest
+import torch
 
 import decentralized as dl
 from decentralized import main_pruned
@@ -16,7 +17,7 @@ from decentralized.storage.folder_reader import RunFolder
 from decentralized.storage.later_model import list_later_models
 from decentralized.storage.pruning_sentences import describe_verdict
 from decentralized.storage.run_result import Metric
-from tests.command import load, metrics, prune, summary
+from tests.command import load, prune, summary
 from tests.peers.pruning.test_same_guards import make_claims
 
 NOISY = "--max_train 600 --epochs 8 --flip_labels 0.2 --flip_kind pairs".split()
@@ -31,12 +32,26 @@ def test_only_a_higher_loss_without_a_clear_gain_falls_back(stage2_loss, won, lo
     assert should_fall_back(ValidationSums(200, 50, stage2_loss, won, lost)) == falls_back
 
 
+def make_outputs(*chances):
+    """Return the outputs [1, v, 2] that give class 0 these probabilities."""
+    chances_v = torch.tensor(chances, dtype=torch.float64)
+    return torch.stack([chances_v, 1 - chances_v], dim=1).log()[None]
+
+
 def test_the_sums_of_two_owners_add_up_to_those_of_all_samples():
-    losses_2v = np.array([[1.0, 2, 3, 4], [2, 2, 2, 8]])
-    hits_2v = np.array([[0, 0, 1, 1], [1, 1, 1, 0]], bool)
-    parts = [sum_validation(losses_2v[:, own], hits_2v[:, own]) for own in (slice(1), slice(1, None), slice(0))]
-    assert ValidationSums(*np.sum(parts, axis=0)) == sum_validation(losses_2v, hits_2v) == (4, 10, 14, 2, 1)
-    assert not should_fall_back(parts[-1])
+    before, after = make_outputs(0.4, 0.4, 0.9, 0.9), make_outputs(0.8, 0.8, 0.8, 0.1)
+    labels_v = torch.zeros(4, dtype=torch.long)
+    parts = [sum_validation(before[:, own], after[:, own], labels_v[own]) for own in (slice(1), slice(1, None))]
+    assert tuple(np.sum(parts, axis=0)) == pytest.approx((4, 1.48, 1.86, 2, 1))
+    assert sum_validation(before, after, labels_v) == pytest.approx((4, 1.48, 1.86, 2, 1))
+    assert not should_fall_back(ValidationSums(0, 0, 0, 0, 0))
+
+
+@pytest.mark.parametrize(("other_labels", "falls_back"), [(5, False), (20, True)])
+def test_a_few_wrong_labels_do_not_count_against_a_sure_model_but_overconfidence_does(other_labels, falls_back):
+    labels_v = (torch.arange(100) < other_labels).long()
+    sums = sum_validation(make_outputs(*[0.8] * 100), make_outputs(*[0.9999] * 100), labels_v)
+    assert should_fall_back(sums) == falls_back
 
 
 @pytest.fixture
@@ -55,7 +70,7 @@ def test_auto_hands_back_stage1_and_all_rows_but_a_share_and_a_control_never_do(
     assert "kept_if_auto" not in pd.read_csv(run / "scores.csv")
     assert not list_later_models(RunFolder(run))
     stages = ("stage1", "stage2_if_auto")
-    assert record["validation_losses"] == pytest.approx([metrics(run / s)[-1]["consensus_val_loss"] for s in stages])
+    assert 0 < record["validation_losses"][1] < record["validation_losses"][0] < 2
     assert record["test_losses"] == pytest.approx([summary(run / stage)["test_loss"] for stage in stages])
 
     opened = dl.open(run)
