@@ -8,7 +8,8 @@ Legend: Q queries, q of them, n samples of the data set, N workers, D floats a r
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
 
 import numpy as np
 import torch
@@ -21,6 +22,7 @@ from decentralized.scoring.averaged_models import find_final_model
 from decentralized.scoring.method_limits import check_method, select_options
 from decentralized.scoring.stage1 import Stage1
 from decentralized.training.core.prepared_job import Job
+from decentralized.utils.errors import UsageError
 from decentralized.utils.process.progress import bar
 from decentralized.workers import evaluation
 
@@ -68,9 +70,23 @@ def score_predictions(stage1: Stage1, method: str, queries: Queries) -> Tensor:
     title = f"explaining predictions ({stage1.label(method)})"
     with bar(len(parts) * scorer.ticks(run, options), title, "step", config.quiet) as ticks:
         for ids_q in parts:
-            with run.judged_by(ids_q, queries.samples, each=takes_several):
+            with run.judged_by(ids_q, queries.samples, each=takes_several), refuse_old_functions():
                 rows.append(score(run, options, ticks.update).cpu().view(len(ids_q), -1))
     return torch.cat(rows)
+
+
+@contextmanager
+def refuse_old_functions() -> Iterator[None]:
+    """Raise UsageError for an ``autograd.Function`` that torch.func cannot differentiate."""
+    try:
+        yield
+    except RuntimeError as error:
+        if "must override the setup_context" not in str(error):  # PyTorch has no class for this error
+            raise
+        raise UsageError(
+            "the network has a torch.autograd.Function without setup_context, which explanations need: add that "
+            "static method and take ctx out of forward, or use plain PyTorch operations."
+        ) from error
 
 
 def count_queries_at_once(stage1: Stage1, scorer: Method) -> int:

@@ -70,3 +70,31 @@ def test_an_audit_leaves_out_only_a_method_that_was_not_named(run, capsys):
     record = load(run.folder / "audit.json")
     assert "if" in record["methods"] and "cascade" not in [*record["methods"], *record["queries"]["methods"]]
     assert "cascade.zarr" not in list_scores(run)
+
+
+OLD_FUNCTION = """
+import torch
+from torch import nn
+
+class Double(torch.autograd.Function):
+    forward = staticmethod(lambda ctx, x: 2 * x)
+    backward = staticmethod(lambda ctx, gradient: 2 * gradient)
+
+class Layer(nn.Module):
+    def forward(self, x):
+        return Double.apply(x)
+
+def build(outputs, shape):
+    return nn.Sequential(nn.Flatten(), nn.Linear(64, 8), Layer(), nn.Linear(8, outputs))
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("method", ["cascade", "kfac", "if"])
+def test_a_function_without_setup_context_is_refused_in_one_line(tmp_path, capsys, method):
+    (tmp_path / "net.py").write_text(OLD_FUNCTION)
+    model = f"{tmp_path / 'net.py'}:build"
+    run = dl.train("digits", model=model, results_dir=tmp_path, **SMALL)
+    capsys.readouterr()
+    code = command(run, f"--model {model} --explain 1 --pruning_algorithm {method}")
+    assert "Function without setup_context" in refused(capsys, code)
