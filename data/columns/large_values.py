@@ -5,7 +5,8 @@ revenue follows last year's revenue however large that is. So a column stays lin
 A cell far beyond all others then counts as missing. Cut to a bound, it would still predict the largest target.
 Only sums are needed, so a team chooses as one owner with all rows would.
 
-Legend: n training rows of an owner, F features, K columns with large values, O octaves, T trials of a bound.
+Legend: n training rows of an owner, R new rows, F features, K columns with large values, O octaves,
+T trials of a bound.
 """
 
 from __future__ import annotations
@@ -67,6 +68,25 @@ def add_linear_features(
             linear.append([place, divisor, own_bounds[best]])
         start += 1 + len(own_bounds)
     return {**reading, "linear": linear} if linear else dict(reading)
+
+
+def say_unread_values(features_RF: Tensor, reading: Mapping[str, Any]) -> list[str]:
+    """Say in which columns new rows lie beyond the bound, so that the model does not read their values."""
+    if not reading.get("linear"):
+        return []
+    names = [name for column in map(read_column, reading["columns"]) for name in column.features]
+    median_F, spread_F = find_scaling(reading)
+    notes = []
+    for place, _, bound in reading["linear"]:
+        scaled_R = (features_RF[:, place] - median_F[place]) / spread_F[place]
+        count = int((scaled_R.abs() >= bound).sum())
+        if count:
+            reach = bound * float(spread_F[place])
+            notes.append(
+                f"values of {names[place]} count as missing if they are over {reach:.3g} from the training's median: "
+                f"{count:,} of {len(scaled_R):,}; do not trust these predictions"
+            )
+    return notes
 
 
 def _list_reaches(reading: Mapping[str, Any]) -> dict[int, float]:

@@ -25,7 +25,7 @@ from decentralized.data.columns.cell_counts import FEW, add_summaries, summarize
 from decentralized.data.columns.column_file import collect_choices, request_features, tabulate_column
 from decentralized.data.columns.description import FEATURES, LABELS, LEFT_OUT, Choice, Column, read_column
 from decentralized.data.columns.encoding import Values
-from decentralized.data.columns.large_values import add_linear_features
+from decentralized.data.columns.large_values import add_linear_features, say_unread_values
 from decentralized.data.columns.leaks import LABEL_COPY, say_given_away
 from decentralized.data.columns.misleading_values import add_missing_codes, is_constant
 from decentralized.data.columns.persons import PERSON
@@ -446,7 +446,9 @@ def encode_rows(found: Table, reading: Mapping[str, Any]) -> tuple[Tensor, list[
         raise UsageError(f"{found.file} has no column {listed(missing, most=5)}, which the model needs")
     values, notes = encoding.read_values(found, columns)
     features_RF = torch.from_numpy(encoding.encode_values(values, columns))
-    return features_RF[:, None], [*notes, *encoding.say_surprises(values, columns)]
+    notes += encoding.say_surprises(values, columns)
+    notes += say_unread_values(features_RF, reading)
+    return features_RF[:, None], notes
 
 
 def decode_rows(files: list[str], samples: SampleKind) -> tuple[list[str], Tensor]:

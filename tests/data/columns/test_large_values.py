@@ -8,7 +8,7 @@ import torch
 import decentralized as dl
 from decentralized.data.columns.encoding import find_scaling
 from decentralized.data.core.transforms import standardize
-from tests.data.columns.made_up import read
+from tests.data.columns.made_up import read, read_new
 from tests.peers.teams import SmallTeam
 
 REVENUE = np.random.default_rng(0).lognormal(10, 1.5, 200).round()
@@ -31,6 +31,17 @@ def test_large_values_stay_in_proportion_and_a_mistyped_cell_is_missing(tmp_path
     firms.loc[190:, "split"] = "test"
     first, second, third, mistyped = scale_revenues(read(tmp_path, firms), [5e5, 1e6, 1.5e6, firms.revenue[1]])
     assert third - second == pytest.approx(second - first, rel=1e-4) and second > 1.9 * first and mistyped == 0
+
+
+@pytest.mark.parametrize(("factor", "is_missing"), [(9, False), (11, True)])
+def test_a_note_says_which_new_values_count_as_missing(tmp_path, factor, is_missing):
+    firms = make_firms()
+    firms.loc[190:, "split"] = "test"
+    data = read(tmp_path, firms)
+    revenue = factor * REVENUE[:190].max()
+    _, notes = read_new(tmp_path, data, firms[:2].assign(revenue=[revenue, 100]))
+    assert (scale_revenues(data, [revenue]) == [0]) == is_missing
+    assert any("revenue count as missing" in note and "1 of 2" in note for note in notes) == is_missing
 
 
 def test_an_isolated_value_counts_if_its_target_is_as_large(tmp_path):
