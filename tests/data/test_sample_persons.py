@@ -1,12 +1,14 @@
 """The images, clips and texts of one person stay on one side of a drawn split."""
 
 import io
+import re
 from dataclasses import replace
 
 import numpy as np
 import pandas as pd
 import pytest
 from PIL import Image
+from scipy.io import wavfile
 
 from decentralized.api import configure_run, take_data
 from decentralized.api.call_scope import enter_call
@@ -168,3 +170,45 @@ def test_an_owner_holds_out_whole_patients(tmp_path, form, reader):
     own, older = read_own_samples(config), read_own_samples(replace(config, separate_tests=False))
     assert count_divided(list_parts(own.arrays, own.train_ids, own.val_ids)) == 0
     assert count_divided(list_parts(older.arrays, older.train_ids, older.val_ids)) > 0
+
+
+@pytest.mark.parametrize(("columns", "reader"), [
+    ({"patient_id": PATIENTS}, "imagefolder"), ({"age": WHO}, "imagefolder"), ({"age": WHO, "size": -WHO}, "table"),
+    ({"text": TEXTS}, "text"),
+])  # fmt: skip
+def test_paths_beside_one_detail_are_images(tmp_path, columns, reader):
+    frame = make_data("frame of paths", tmp_path, **columns)
+    with enter_call(frame):
+        assert take_data(frame, None, {})[1]["dataset_name"].startswith(reader)
+
+
+def split_clips(form, folder, **flags):
+    """Return the training, validation and test clips of a run."""
+    files = [f"{label}/{k:02}.wav" for k, label in enumerate(LABELS)]
+    for k, file in enumerate(files):
+        (folder / file).parent.mkdir(exist_ok=True)
+        wave = np.sin(2 * np.pi * (200 + 50 * k) * np.arange(4000) / 8000)
+        wavfile.write(folder / file, 8000, wave.astype(np.float32))
+    rows = pd.DataFrame({"file": files, "label": LABELS, "speaker": PATIENTS, "room": WHO % 10})
+    data = folder
+    if form == "frame":
+        data = rows.drop(columns="room").assign(file=[str(folder / file) for file in files])
+    else:
+        rows.to_csv(folder / "metadata.csv", index=False)
+    with enter_call(data):
+        config = configure_run(take_data(data, None, {"model": "mlp", **flags})[1])
+        dataset = load_data(config)
+        parts = [[dataset.sources[i] for i in ids] for ids in split_ids(config, dataset)]
+    return [[int(re.findall(r"\d+", source)[-1]) for source in part] for part in (*parts, dataset.test_sources)]
+
+
+@pytest.mark.parametrize("form", ["folder", "frame"])
+def test_the_clips_of_a_speaker_stay_on_one_side(tmp_path, form):
+    parts = split_clips(form, tmp_path)
+    assert count_divided(parts) == 0 and list(map(len, parts)) == [42, 6, 12]
+    assert count_divided(split_clips(form, tmp_path, separate_tests=False)) > 0
+
+
+def test_other_groups_of_clips_can_be_named(tmp_path):
+    rooms = [set(WHO[part] % 10) for part in split_clips("folder", tmp_path, group_column="room")]
+    assert sum(map(len, rooms)) == 10

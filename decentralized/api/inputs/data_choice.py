@@ -15,7 +15,7 @@ from decentralized.api.inputs.sample_records import choose_fields, list_ignored
 from decentralized.api.inputs.user_frames import collect_frames
 from decentralized.api.inputs.user_media import Clips, Media, Pictures, find_media
 from decentralized.api.inputs.user_series import TimeSeries, has_series
-from decentralized.api.inputs.user_texts import Texts, has_texts
+from decentralized.api.inputs.user_texts import Texts, are_texts, has_texts
 from decentralized.data.core.held_files import HeldFile
 from decentralized.data.labelling.column_roles import LABEL_NAMES
 from decentralized.data.readers.audio import RATE
@@ -86,7 +86,8 @@ def unpack_column(gathered: Gathered, flags: Mapping[str, Any]) -> Gathered:
 
 def _find_input_columns(frame: pd.DataFrame, flags: Mapping[str, Any]) -> list[Any]:
     """Return the names of the columns of images. Arrays and paths of media count too, but only where their column is
-    the only one beside labels and owners. Paths also count beside ignored columns, or if their reader is named."""
+    the only one beside labels and owners. Paths also count beside ignored columns and one further column that
+    has no texts, or if their reader is named."""
     reserved_names = {str(flags.get(name)).lower() for name in ("label_column", "owner_column", "group_column")}
     reserved_names |= set(LABEL_NAMES)
     columns = {name: column for name, column in frame.items() if str(name).lower() not in reserved_names}
@@ -101,7 +102,9 @@ def _find_input_columns(frame: pd.DataFrame, flags: Mapping[str, Any]) -> list[A
         return image_names
     used_names = [name for name in columns if str(name) not in list_ignored(flags)]
     reader = flags.get("dataset_name")
-    if reader in (Pictures.reader, Clips.reader) or (reader is None and len(used_names) == 1):
+    is_alone = len(used_names) == 1
+    has_one_detail = len(used_names) == 2 and not are_texts(frame, flags)
+    if reader in (Pictures.reader, Clips.reader) or (reader is None and (is_alone or has_one_detail)):
         return [name for name in used_names if has_media(columns[name])]
     return []
 
