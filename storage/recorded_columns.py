@@ -6,12 +6,14 @@ The run's columns.csv has these decisions. They become the words of the setting 
 from __future__ import annotations
 
 import csv
+import json
 import os
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
 from decentralized.storage.folder_reader import RunFolder
+from decentralized.utils.errors import show_text
 from decentralized.utils.registry import is_table_data
 
 PERSON, COPY = "person:", "copy:"  # before the name of a column that was left out
@@ -28,8 +30,15 @@ def add_recorded_reading(path: str | os.PathLike[str], record: dict[str, Any]) -
     is_guessed = isinstance(run_format, int) and run_format <= LAST_GUESSING
     if not is_guessed or not isinstance(config, dict) or not is_table_data(str(config.get("dataset_name"))):
         return record
-    rows = _read_rows(Path(path).resolve().parent.parent)
-    words = [REMARKS[row["remark"]] + row["column"].removeprefix("'") for row in rows if row["remark"] in REMARKS]
+    run = Path(path).resolve().parent.parent
+    rows = _read_rows(run)
+    words = []
+    for row in rows:
+        if row["remark"] not in REMARKS:
+            continue
+        name = row["column"].removeprefix("'")
+        prefix = INPUT if _is_dropped_by_others(run, name) else REMARKS[row["remark"]]
+        words.append(prefix + name)
     if run_format == LAST_GUESSING:  # earlier ones have not looked for persons
         words += [INPUT + row["column"] for row in rows if _may_be_person_today(row)]
     if not any(row["kind"] in ("classes", "finding") for row in rows):
@@ -49,6 +58,23 @@ def _read_rows(run: Path) -> list[dict[str, str]]:
     except (OSError, csv.Error):
         return []
     return [row for row in rows if row.keys() >= {"column", "kind", "missing", "remark"}]
+
+
+def _is_dropped_by_others(run: Path, name: str) -> bool:
+    """Return whether a real owner has left out a column only because other owners took it for persons.
+
+    Its columns.csv has the team's decision, but its split followed its own guess. Only a note has that guess."""
+    try:
+        notes = json.loads(RunFolder(run).agreed_path.read_bytes())["notes"]
+        owner = json.loads((run / "owner.json").read_bytes())["owner"]
+    except (OSError, ValueError, LookupError, TypeError):
+        return False
+    beginning = f"{show_text(name)} is left out by all, since it looks like an identifier at "
+    for note in map(str, notes):
+        if note.startswith(beginning):
+            naming_owners = note.removeprefix(beginning).partition(":")[0]
+            return owner not in naming_owners.split(", ")
+    return False
 
 
 def _may_be_person_today(row: dict[str, str]) -> bool:

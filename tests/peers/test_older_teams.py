@@ -4,9 +4,11 @@ import dataclasses
 import json
 from pathlib import Path
 
+import numpy as np
 import pytest
 
 import decentralized as dl
+from decentralized.data.columns import person_words
 from decentralized.peers.__main__ import main
 from decentralized.peers.owner_pruning import prune_together
 from decentralized.peers.owner_state import read_folder_owner
@@ -18,7 +20,7 @@ from decentralized.storage.formats import FORMAT
 from decentralized.visualization.report import write_report
 from tests.command import load, read_files, refused
 from tests.peers.stored_teams import RELEASED, copy_team
-from tests.peers.teams import NAMES, SmallTeam, make_patients
+from tests.peers.teams import NAMES, SmallTeam, make_patients, write_images
 
 GOES_ON, REFUSED = "goes on", "refused"
 TEAMS = {  # the format of each team file, and what becomes of its run
@@ -122,6 +124,14 @@ def set_format(team, team_format):
     team.team = read_team(team.team.path)
 
 
+def set_run_format(team, run_format):
+    for run in team.runs:
+        record = load(run.stage1.config_path)
+        record["execution"]["rules"] = record["format"] = run_format
+        record["config"].pop("recorded_reading", None)
+        run.stage1.config_path.write_text(json.dumps(record))
+
+
 def test_amp_of_format_17_is_refused_before_a_folder_is_made(tmp_path):
     team = SmallTeam(tmp_path, [make_patients(k) for k in range(2)], "--model mlp --amp")
     set_format(team, 17)
@@ -172,14 +182,45 @@ def test_an_older_run_is_refused_if_its_last_round_went_beyond_its_epochs(tmp_pa
     team = SmallTeam(tmp_path, [make_patients(k) for k in range(2)], flags)
     team.finish("train")
     team.finish("train")  # a run of this version goes on
-    for run in team.runs:
-        record = load(run.stage1.config_path)
-        record["execution"]["rules"] = record["format"] = 18
-        run.stage1.config_path.write_text(json.dumps(record))
+    set_run_format(team, 18)
     exchanges = []
     outcomes = team.run("score", watch=lambda *seen: exchanges.append(seen))
     assert ["went beyond --epochs" in str(outcome) for outcome in outcomes] == [is_refused] * 2
     assert bool(exchanges) != is_refused
+
+
+@pytest.mark.slow
+@pytest.mark.filterwarnings("ignore:the model always gives the same")
+@pytest.mark.parametrize("batch_norm, is_refused", [("shared", True), ("local", False)])
+def test_a_run_of_format_19_is_refused_if_it_shared_batch_norm(tmp_path, batch_norm, is_refused):
+    folders = [write_images(tmp_path / name, "ab", seed=k, is_coloured=True) for k, name in enumerate(NAMES[:2])]
+    team = SmallTeam(tmp_path, folders, f"--model cnn_quick --epochs 1 --batch_norm {batch_norm}", has_scores=False)
+    set_format(team, 19)
+    team.finish("train")  # an older team that begins with this version is not refused
+    set_run_format(team, 19)
+    models = team.read_models()
+    exchanges = []
+    outcomes = team.run("train", watch=lambda *seen: exchanges.append(seen))
+    assert [isinstance(outcome, Exception) for outcome in outcomes] == [is_refused] * 2
+    assert team.read_models() == models
+    if is_refused:
+        assert all("own statistics of BatchNorm" in str(outcome) for outcome in outcomes) and not exchanges
+
+
+@pytest.mark.slow
+@pytest.mark.filterwarnings("ignore:the model always gives the same", "ignore:scores of")
+@pytest.mark.parametrize("machine_counts", [(25, 25), (10, 25)], ids=["by all", "by one"])
+def test_an_older_team_keeps_its_splits_and_does_not_regain_a_dropped_column(tmp_path, monkeypatch, machine_counts):
+    tables = [make_patients(k, 150).assign(machine_id=np.arange(150) % n) for k, n in enumerate(machine_counts)]
+    team = SmallTeam(tmp_path, tables, "--model mlp --epochs 1")
+    set_format(team, 19)
+    with monkeypatch.context() as older:  # which took any id with many values for persons
+        older.setattr(person_words, "is_headed_as_person", lambda name, cells, _: len(cells) > 20)
+        began = team.finish("train")
+    set_run_format(team, 19)
+    for before, after in zip(began, team.finish("train", "score"), strict=True):
+        assert [column["name"] for column in after.job.dataset.reading["columns"]] == ["age", "pain", "pulse"]
+        assert after.job.dataset.test_sources == before.job.dataset.test_sources
 
 
 @pytest.mark.slow
