@@ -81,6 +81,9 @@ CONTACT_HEADER = re.compile(rf"(?:{ANYBODY}|{NUMBER}{OF}?)?{CONTACT}{NUMBER}?|.*
 ABOVE_NUMBERS = re.compile(
     "|".join([PERSON, MAYBE_PERSON, ID_HEADER.pattern, CONTACT_HEADER.pattern, NUMBER_HEADER.pattern])
 )
+AGE_HEADER = re.compile(
+    match_any("age alter edad eta idade leeftijd wiek возраст 年龄 年齢 나이 dob .*birth(?:date|day|year)? geburts.*")
+)
 DIGIT = re.compile(r"\d")
 # These things are often named after persons, or have capitals or codes as persons do.
 ORDINARY_WORDS = frozenset(
@@ -121,6 +124,11 @@ def is_id_header(name: str) -> bool:
     return ID_HEADER.fullmatch(join_header(name)) is not None
 
 
+def is_age_header(name: str) -> bool:
+    """Return whether a header is that of an age or a date of birth."""
+    return AGE_HEADER.fullmatch(join_header(name)) is not None
+
+
 def may_be_personal_header(name: str) -> bool:
     """Return whether numbers under this header may be persons."""
     return ABOVE_NUMBERS.fullmatch(join_header(name)) is not None
@@ -157,11 +165,7 @@ EAST_ASIAN_NAME = re.compile(
 )
 CODE = re.compile(r"[^\W\d]{1,4}[_-]?\d{2,}|[0-9a-f-]{8,}")
 PLACE_WORDS = frozenset("st saint sankt san santa sao fort port lake mount hospital clinic school street".split())
-MENU_WORDS = frozenset(
-    "coffee espresso latte cappuccino mocha americano macchiato brew tea chocolate milk juice water soda lemonade "
-    "smoothie beer wine iced hot bread toast roll bagel croissant muffin cake pie cookie cream cheese sandwich burger "
-    "pizza pasta salad soup chicken fries".split()
-)
+MOST_PRODUCTS = 30  # under a header such as name, if they are spelled like full names
 COMMON_NAMES = frozenset(
     fold_text(
         # given names
@@ -220,8 +224,10 @@ def is_spelled_as_person(name: str, cells: Sequence[str]) -> bool:
         return are_mostly(lambda cell: is_shaped_like_name(cell) and has_common_name(fold_text(cell)), cells)
     if are_mostly(NUMBERED_PERSON.fullmatch, texts) or are_mostly(EAST_ASIAN_NAME.fullmatch, texts):
         return True
-    if is_name_header(name) and are_mostly(may_be_full_name, cells, share=0.8):
-        return True
+    if is_name_header(name) and are_shaped_like_names(cells):
+        # No list has all names, and a shared name cannot be taken back. So many such cells count as persons.
+        # Of few, a tenth must be common names, but not only one Bloody Mary.
+        return len(cells) > MOST_PRODUCTS or sum(map(has_common_name, texts)) > max(1, len(texts) / 10)
     return are_mostly(has_common_name, texts, share=0.25)
 
 
@@ -231,23 +237,16 @@ def has_common_name(text: str) -> bool:
     return len(words) <= 4 and not COMMON_NAMES.isdisjoint(words) and PLACE_WORDS.isdisjoint(words)
 
 
-def may_be_full_name(cell: str) -> bool:
-    """Return whether a cell has several words without digits, and is no place and nothing on a menu.
-
-    No list has all names. So in doubt this holds: a flag brings back a lost input, but not a name that was shared."""
-    words = cell.replace(",", " ").split()
-    if len(words) < 2 or DIGIT.search(cell):
-        return False
-    if words[0].istitle() and words[-1].islower():  # as in Claw hammer
-        return False
-    return (PLACE_WORDS | MENU_WORDS).isdisjoint(map(fold_text, words))
-
-
 def is_shaped_like_name(cell: str) -> bool:
     """Return whether a cell has two to four words without digits, of which the first and the last are capitalized."""
     words = cell.replace(",", " ").split()
     has_digits = any(map(str.isdigit, cell))
     return 2 <= len(words) <= 4 and words[0][0].isupper() and words[-1][0].isupper() and not has_digits
+
+
+def are_shaped_like_names(cells: Sequence[str]) -> bool:
+    """Return whether nearly all distinct cells have the form of full names."""
+    return are_mostly(is_shaped_like_name, cells, share=0.8)
 
 
 def may_be_persons(name: str, cells: Sequence[str]) -> bool:
@@ -259,4 +258,4 @@ def may_be_persons(name: str, cells: Sequence[str]) -> bool:
         return False
     is_called_id = not {"id", "name"}.isdisjoint(split_words(name))
     has_codes = len(cells) > FEW and are_mostly(CODE.fullmatch, cells, share=0.8)
-    return is_called_id or has_codes or are_mostly(is_shaped_like_name, cells, share=0.8)
+    return is_called_id or has_codes or are_shaped_like_names(cells)

@@ -28,6 +28,7 @@ from decentralized.data.tables.table_files import Table, plain_name
 PERSON = "names persons"  # why a column is left out
 MOST_CELLS = 300  # distinct ones that are looked at
 PREFIXED = re.compile(r"\n(?:\+|0\d)")  # begins a line that may be a phone number
+ONE_AGE = 0.8  # share of the repeated names that keep their age
 
 
 @dataclass(frozen=True)
@@ -69,7 +70,7 @@ def find_persons(
         if not recorded.get(name, _may_name_persons(tables, columns[name], values[name])):
             continue
         cells = list_cells(tables, columns[name])
-        evidence = _collect_evidence(columns[name], cells, values[name][rows_k], is_recorded=name in recorded)
+        evidence = _collect_evidence(columns[name], cells, values, rows_k, is_recorded=name in recorded)
         if evidence.is_headed or evidence.is_spelled or evidence.is_id:
             suspects.append(evidence)
 
@@ -100,9 +101,12 @@ def list_cells(tables: Sequence[Table], column: Column) -> list[str]:
     return list(compress(cells, (~find_missing(cells)).tolist()))
 
 
-def _collect_evidence(column: Column, cells: Sequence[str], values_k: np.ndarray, is_recorded: bool) -> Evidence:
+def _collect_evidence(
+    column: Column, cells: Sequence[str], values: Values, rows_k: np.ndarray, is_recorded: bool
+) -> Evidence:
     """Return what the header and the distinct ``cells`` say of a column."""
     name = column.name
+    values_k = values[name][rows_k]
     is_text = values_k.dtype == object
     filled_k = values_k[values_k != "" if is_text else np.isfinite(values_k)]
     value_count = len(pd.unique(filled_k))
@@ -110,6 +114,7 @@ def _collect_evidence(column: Column, cells: Sequence[str], values_k: np.ndarray
     is_spelled = person_words.is_spelled_as_person(name, cells if is_text else _keep_prefixed(cells))
     is_headed = person_words.is_headed_as_person(name, cells, is_text)
     if is_text and person_words.is_name_header(name):  # which products have too
+        is_spelled = is_spelled or (person_words.are_shaped_like_names(cells) and _has_one_age(name, values, rows_k))
         is_headed = is_spelled or column.remark == IDENTIFIER
     # An identifier is no input anyway, so it costs nothing to keep the rows of an order or a sample together.
     is_id = person_words.is_id_header(name) or (column.remark == IDENTIFIER and is_identifier_name(name))
@@ -121,6 +126,15 @@ def _collect_evidence(column: Column, cells: Sequence[str], values_k: np.ndarray
 def _keep_prefixed(cells: Sequence[str]) -> Sequence[str]:
     """Return numbers if they may be phone numbers, because most begin with + or 0. Otherwise return none."""
     return cells if person_words.are_mostly(lambda cell: cell[0] in "+0" and "." not in cell, cells) else ()
+
+
+def _has_one_age(name: str, values: Values, rows_k: np.ndarray) -> bool:
+    """Return whether a column of ages or of dates of birth stays the same in the rows that share a value."""
+    for age_name in filter(person_words.is_age_header, values):
+        ages = pd.Series(values[age_name][rows_k]).groupby(values[name][rows_k])
+        if (ages.nunique()[ages.count() > 1] == 1).mean() >= ONE_AGE:
+            return True
+    return False
 
 
 def number_groups(cells_R: np.ndarray) -> np.ndarray:

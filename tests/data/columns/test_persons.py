@@ -153,7 +153,7 @@ DRINKS = ["Flat White", "Iced Latte", "Green Tea", "Hot Chocolate", "Bloody Mary
     ("name", DRINKS), ("sku", [f"AB{k:03}" for k in range(60)]), ("machine_id", range(60)), ("n_child", range(7)),
     ("name", SYLLABLES), ("movieId", range(100, 160)), ("futime", range(1000, 1060)), ("no_of_guest", range(60)),
     ("passenger", range(7)), ("employee", range(1, 12)), ("study_id", range(3)),
-    ("name", [f"{size} {drink}" for size in ("Small", "Medium", "Large") for drink in DRINKS]),
+    ("name", ["Claw Hammer", "Wood Saw", "Tape Measure", "Spirit Level", "Hex Key", "Paint Brush"]),
     ("name", ["Claw hammer", "Wood saw", "Tape measure", "Spirit level", "Hex key", "Paint brush"]),
     ("name", ["Oak Street", "Lake Park", "Old Town", "Port Road", "West End", "North Gate"]),
 ])  # fmt: skip
@@ -171,13 +171,18 @@ def test_small_numbers_are_persons_under_a_header_that_cannot_count(tmp_path, na
 
 @pytest.mark.fast_cases(2)
 @pytest.mark.parametrize(("name", "cells"), [
-    ("name", UNKNOWN_NAMES[:6]), ("study_id", range(1000, 1060)), ("name", UNKNOWN_NAMES),
-    ("Nom", [f"{one.upper()}ULO, {one}a" for one in SYLLABLES]), ("name", [one.lower() for one in UNKNOWN_NAMES]),
+    ("study_id", range(1000, 1060)), ("name", UNKNOWN_NAMES),
+    ("Nom", [", ".join(one.upper().split()) for one in UNKNOWN_NAMES]),
     ("StudyID", [f"S-{k:03}" for k in range(60)]), ("record_id", range(60)),
 ])  # fmt: skip
 def test_rare_full_names_and_the_ids_of_a_study_are_persons(tmp_path, name, cells):
     data = read(tmp_path, make_visits(name, np.resize(cells, 60), noise=10))
     assert get_kinds(data)[name] == "left out" and count_divided(data, WHO % len(cells)) == 0
+
+
+def test_few_rare_full_names_are_persons_if_each_has_one_age(tmp_path):
+    data = read(tmp_path, make_visits("name", np.resize(UNKNOWN_NAMES[:20], 60)).assign(age=20 + WHO % 20))
+    assert get_kinds(data)["name"] == "left out" and count_divided(data, WHO % 20) == 0
 
 
 def test_the_studies_of_one_patient_stay_together(tmp_path):
