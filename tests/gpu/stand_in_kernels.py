@@ -32,7 +32,8 @@ NOT_DETERMINISTIC = {
 
 
 def is_misaligned(argument: Any) -> bool:
-    return isinstance(argument, Tensor) and argument.dim() == 1 and argument.storage_offset() * argument.itemsize % 16 > 0
+    is_vector = isinstance(argument, Tensor) and argument.dim() == 1
+    return is_vector and argument.storage_offset() * argument.itemsize % 16 > 0
 
 
 def refuses(func: Any, args: tuple) -> str | None:

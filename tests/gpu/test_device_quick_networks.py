@@ -1,8 +1,11 @@
 """``squeezenet_bn`` and ``resnet_quick`` on the stand-in accelerator."""
 
 import pytest
+import torch
 
-from tests.gpu.device_runs import a_job, rounds_of
+from decentralized.benchmarks.device.gpu_checks import COMMANDS
+from decentralized.benchmarks.device.gpu_probes import build_command
+from tests.gpu.device_runs import a_job, measure, rounds_of
 from tests.gpu.stand_in import stand_in
 from tests.own_process import in_own_process
 
@@ -33,3 +36,23 @@ def test_the_remedies_for_skew_train_as_on_the_cpu():
         job = a_job("cuda", **settings)
         assert rounds_of(job, job.make_fleet()) == pytest.approx(expected_losses)
         assert log.errors == []
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("flags", COMMANDS)
+@in_own_process
+def test_under_the_defaults_of_a_command_a_step_is_aligned_and_never_waits(flags):
+    with stand_in() as log:
+        job = build_command(flags, "cuda")
+        fleet, steps_N = job.make_fleet(), torch.zeros(job.config.num_workers, dtype=torch.int64)
+        fleet.step(steps_N, 0.0625)
+        (waits, launches), where = measure(log, lambda: fleet.step(steps_N, 0.0625))
+        assert job.batches.ragged and log.errors == []
+    assert waits == 0 and launches < 50, where
+
+
+@in_own_process
+def test_the_device_refuses_a_misaligned_scale():
+    with stand_in(), pytest.raises(RuntimeError, match="misaligned"):
+        scale_K = torch.ones(6, device="cuda")[2:]
+        torch.nn.functional.batch_norm(torch.ones(3, 4, device="cuda"), None, None, scale_K, training=True)

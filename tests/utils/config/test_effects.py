@@ -169,6 +169,7 @@ EXAMPLES: dict[str, list[tuple[str, str]]] = {
         ("--channels_last --model mlp", "--channels_last"),
         ("--channels_last --model lstm_mean", "--channels_last --model densenet121"),
     ],
+    "winograd": [("--no-winograd --model mlp", "--no-winograd")],
     "threads": [
         ("--threads 1 --engine loop", "--threads 1"),
         ("--threads 1 --device cuda:0", "--threads 1 --device cpu"),
