@@ -5,6 +5,7 @@ PyTorch selects the fastest kernel that it has for a layer. These ones are not u
 - cuDNN's for nn.LSTM, nn.GRU and nn.RNN (on a GPU) moves the weights out of the worker's row, so that the row never
   changes. It draws dropout from a generator of its own, and has neither a backward pass in evaluation mode nor a second
   derivative.
+- cuDNN's BatchNorm needs vectors that are aligned to 16 bytes. Real owners send rows without gaps, which lack that.
 - Fused attention draws dropout from the generator of the GPU, and has no second derivative.
 - oneDNN's for recurrent layers (on a CPU) has no derivative in forward mode. Only derivatives avoid it.
 - NNPACK's convolution takes twice as long as PyTorch's own. Builds without oneDNN choose it, as on Apple silicon.
@@ -74,8 +75,15 @@ def keep_weights_in_rows(model: nn.Module) -> nn.Module:
     for module in model.modules():
         if isinstance(module, nn.RNNBase) and "flatten_parameters" not in vars(module):
             module.flatten_parameters = _leave_weights  # type: ignore[method-assign]  # networks call it too
-            run_within(module, _recurrence_without_cudnn)
+            run_within(module, _without_cudnn)
     return model
+
+
+def normalize_without_cudnn(model: nn.Module) -> None:
+    """Let BatchNorm use PyTorch's own kernel, which reads its vectors wherever they lie."""
+    for module in model.modules():
+        if isinstance(module, nn.modules.batchnorm._BatchNorm):
+            run_within(module, _without_cudnn)
 
 
 def _leave_weights() -> None:
@@ -83,7 +91,7 @@ def _leave_weights() -> None:
 
 
 @contextmanager
-def _recurrence_without_cudnn(module: nn.Module) -> Iterator[None]:
+def _without_cudnn(module: nn.Module) -> Iterator[None]:
     """Switch cuDNN off. (``torch.backends.cudnn.flags`` would set ``allow_tf32`` as well.)"""
     before = torch.backends.cudnn.enabled
     torch.backends.cudnn.enabled = False

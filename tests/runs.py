@@ -42,7 +42,7 @@ def digits_job(network: nn.Module | None = None, **settings) -> Job:
     if network is not None:
         if job.config.batch_norm == "shared":
             share_statistics(network, job.execution.backward_share)
-        layout = RowLayout(network)
+        layout = RowLayout(network, align=job.engine.layout.align)
         row_D = torch.zeros(layout.D, dtype=job.samples.dtype)
         layout.write(network, row_D)
         job.model, job.initial_ND = network, row_D[None].to(job.initial_ND.device)

@@ -20,7 +20,7 @@ from tests.runs import digits_job
 def a_job(device: str, **settings) -> Job:
     """A job of four rounds of four workers in float32 on a device; 'normed' is a small network with BatchNorm."""
     defaults = dict(device=device, dtype="float32", epochs=1, batch_size=16, max_train=240, num_workers=4, lr=0.0625)
-    settings = defaults | settings
+    settings = defaults | {"winograd": False} | settings  # which a GPU does not use
     if device == "cpu" and settings.get("engine") == "graph":
         settings["engine"] = "loop"
     network = None

@@ -41,7 +41,8 @@ def refuses(func: Any, args: tuple) -> str | None:
     if not (args and getattr(args[0], "is_cuda", False)):
         return None
     name = func.overloadpacket.__name__
-    if "batch_norm" in name and any(is_misaligned(argument) for argument in args):
+    is_by_cudnn = "batch_norm" in name and "backward" not in name and torch.backends.cudnn.enabled
+    if is_by_cudnn and any(is_misaligned(argument) for argument in args):
         return f"CUDA error: misaligned address in {name}"
     if not torch.are_deterministic_algorithms_enabled():
         return None

@@ -5,7 +5,9 @@ import torch
 
 from decentralized.benchmarks.device.gpu_checks import COMMANDS
 from decentralized.benchmarks.device.gpu_probes import build_command
-from tests.gpu.device_runs import a_job, measure, rounds_of
+from decentralized.training.core.data_split import split_data
+from decentralized.training.setup.build import build_on_split
+from tests.gpu.device_runs import a_job, measure, rounds_of, trained
 from tests.gpu.stand_in import stand_in
 from tests.own_process import in_own_process
 
@@ -49,6 +51,17 @@ def test_under_the_defaults_of_a_command_a_step_is_aligned_and_never_waits(flags
         (waits, launches), where = measure(log, lambda: fleet.step(steps_N, 0.0625))
         assert job.batches.ragged and log.errors == []
     assert waits == 0 and launches < 50, where
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("batch_norm", ["shared", "local"])
+@in_own_process
+def test_the_rows_of_real_owners_need_no_gaps(batch_norm):
+    with stand_in() as log:
+        config = a_job("cuda", model="cnn_quick", engine="loop", batch_norm=batch_norm).config
+        job = build_on_split(config, split_data(config), may_pad_rows=False)
+        assert trained(job)["rows"].shape[1] == job.engine.layout.num_floats
+        assert log.errors == []
 
 
 @in_own_process

@@ -163,7 +163,7 @@ def test_stage_2_and_a_repetition_keep_the_choice_on_another_processor(tmp_path)
     with mock.patch.object(winograd, "is_faster_here", return_value=True):
         assert main.main([*QUICK, *BRIEFLY, "--epochs", "2", *place, run.name]) == 0
     with mock.patch.object(winograd, "is_faster_here", return_value=False):
-        assert main.main(["--config", str(run), *BRIEFLY, *place, again.name]) == 0
+        assert main.main(["--config", str(run / "stage1" / "config.json"), *BRIEFLY, *place, again.name]) == 0
         pruning = ["--pruning_algorithm", "delete", "--train_ratio", "0.5", "--no-plots", "--quiet"]
         assert main_pruned.main(["--stage1_dir", str(run), *pruning]) == 0
     records = [json.loads(path.read_text()) for path in tmp_path.rglob("config.json")]

@@ -30,6 +30,7 @@ import torch
 from torch import Tensor, nn
 from torch.func import functional_call
 
+from decentralized.networks.kernels import normalize_without_cudnn
 from decentralized.networks.randomness import drawn_by
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process import devices
@@ -130,6 +131,8 @@ class Engine:
     ) -> Engine:
         """The engine of that name as it suits a device."""
         on_gpu = devices.is_accelerator(device)
+        if on_gpu and not may_pad_rows:
+            normalize_without_cudnn(model)
         layout = RowLayout(model, channels_last, GPU_ALIGNMENT if on_gpu and may_pad_rows else 1)
         vmap_chunk = GPU_VMAP_CHUNK if on_gpu else VMAP_CHUNK
         return cls(model, layout, name, threads, autocast, vmap_chunk, parts, winograd=winograd)
