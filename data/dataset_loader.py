@@ -244,21 +244,21 @@ def _decoded(name: str, arrays: Arrays, options: ReadOptions) -> Arrays:
     if arrays.digest_n is not None and len(arrays.digest_n) != len(arrays.targets_n):  # a program has shortened it
         arrays = replace(arrays, digest_n=None)
     if options.image_size is None:
-        return _note_copies(arrays)
+        return _note_copies(arrays, options)
     if not arrays.pictures:
         raise UsageError(f"--image_size applies only to images, and {name} has none: remove the flag")
     if options.is_left_small(*arrays.inputs_n.shape[2:]):
-        return _note_copies(arrays)
+        return _note_copies(arrays, options)
     count, size = len(arrays.inputs_n) + len(arrays.test_inputs_m), options.image_size
     check_memory(count, arrays.channels, size, size)
     fit = arrays.reading.get("fit", "crop")
     inputs_n, test_inputs_m = (resize(part, size, fit) for part in (arrays.inputs_n, arrays.test_inputs_m))
-    return _note_copies(replace(arrays, inputs_n=inputs_n, test_inputs_m=test_inputs_m))
+    return _note_copies(replace(arrays, inputs_n=inputs_n, test_inputs_m=test_inputs_m), options)
 
 
-def _note_copies(arrays: Arrays) -> Arrays:
+def _note_copies(arrays: Arrays, options: ReadOptions) -> Arrays:
     """Return the data with their groups of copies, which the cache keeps too, and with notes on them."""
-    arrays = replace(arrays, copies=find_copies(replace(arrays, copies=None)))
+    arrays = replace(arrays, copies=find_copies(replace(arrays, copies=None), options.progress))
     return replace(arrays, notes=(*arrays.notes, *say_copies(arrays)))
 
 

@@ -21,7 +21,7 @@ from decentralized.utils.process.notes import Note, NoteKind
 FEW_CROWDED = 0.05  # share of the test images in crowds that is not worth a note
 
 
-def find_copies(dataset: Arrays) -> Copies:
+def find_copies(dataset: Arrays, progress: bool = False) -> Copies:
     """Find the groups of copies among all train and test samples. A loaded data set has them already.
 
     Windows of time series have none: all windows of a value that stays the same are equal.
@@ -41,7 +41,7 @@ def find_copies(dataset: Arrays) -> Copies:
         is_full_k = 2 * (targets_kT != NOTHING).sum(1) > targets_kT.shape[1]
         digest_k = np.where(is_full_k.numpy(), digest_k, np.arange(n + m))
     exact_k = _number_groups(digest_k)
-    group_k = _number_groups(group_images(parts, digest_k).group_k) if has_images(dataset) else exact_k
+    group_k = _number_groups(group_images(parts, digest_k, progress).group_k) if has_images(dataset) else exact_k
     return Copies(group_k[:n], group_k[n:], exact_k[:n], exact_k[n:])
 
 

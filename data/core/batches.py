@@ -164,10 +164,6 @@ class Samples:
 
     def __post_init__(self) -> None:
         self._affine = transforms.normalization(self.mean_C, self.std_C, self.dtype)
-        self._stored = self.inputs_n
-        if self.channels_last:  # gathering whole [H, W, C] blocks gives channels_last batches for free
-            self._stored = self.inputs_n.movedim(1, -1).contiguous()
-            self.inputs_n = self._stored.movedim(-1, 1)
 
     def to(self, device: torch.device) -> Samples:
         """The same samples on another device."""
@@ -184,8 +180,9 @@ class Samples:
         return outputs if self.adjustment is None else outputs + self.adjustment.offsets[self.adjustment.row_n[ids]]
 
     def _gather(self, ids: Tensor) -> Tensor:
-        images = self._stored[ids]
-        return images.movedim(-1, -3) if self.channels_last else images
+        if not self.channels_last:
+            return self.inputs_n[ids]
+        return self.inputs_n.movedim(1, -1)[ids].contiguous().movedim(-1, -3)  # only the batch is copied
 
     def plain(self, ids_B: Tensor) -> tuple[Tensor, Tensor]:
         """Normalized images [*ids, C, H, W] and labels, as evaluation sees them."""

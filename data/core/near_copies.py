@@ -9,7 +9,8 @@ block is small, and compared within their block. That is repeated with other dir
 whose products are exact in float32, so every machine finds the same groups and draws the same test set.
 
 Legend: k images, d distinct images, b images of a block, p pairs, C channels, H height, W width, S cells along a side,
-F values of a sketch, O values of its outline (the grey values at half the resolution), K neighbours.
+F values of a sketch, O values of its outline (the grey values at half the resolution), K neighbours,
+A principal axes, c candidates of a block.
 """
 
 from __future__ import annotations
@@ -18,12 +19,14 @@ import hashlib
 import math
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
+from functools import cache
 
 import numpy as np
 import torch
 from torch import Tensor
 
 from decentralized.data.core.digests import digest_samples
+from decentralized.utils.process.progress import Progress, bar
 from decentralized.utils.random import hash64
 
 SIDE = 16  # cells along a side of the grey sketch
@@ -38,7 +41,9 @@ MOST_CONTRAST = 2  # factor by which the contrast may differ
 NEIGHBOURS = 64  # K: the largest group of images that differ from each other
 BLOCK = 2048
 REPEATS = 4
-PIXELS_AT_ONCE = 2**21
+AXES = 40  # principal ones, along which a quick comparison finds the sketches that may have a copy
+PIXELS_AT_ONCE = 2**19
+MANY = 20_000  # images from which the search takes seconds, and shows its progress
 PAIRS_AT_ONCE = 2**16
 
 
@@ -67,7 +72,7 @@ class Sketches:
 _last_search: dict[bytes, SimilarImages] = {}
 
 
-def group_images(parts: Sequence[Tensor], digest_k: np.ndarray | None = None) -> SimilarImages:
+def group_images(parts: Sequence[Tensor], digest_k: np.ndarray | None = None, progress: bool = False) -> SimilarImages:
     """Group the images of all parts, each uint8 [., C, H, W]. The groups do not depend on the order of the images.
 
     ``digest_k``: the result of :func:`digest_samples`, if the caller has it already.
@@ -80,18 +85,21 @@ def group_images(parts: Sequence[Tensor], digest_k: np.ndarray | None = None) ->
     if similar is None:
         height, width = parts[0].shape[2:]
         limit = NEAR * math.sqrt(min(height, SIDE) * min(width, SIDE)) / SIDE
-        similar = _group_sketches(_sketch_images(parts, torch.from_numpy(first_d)), limit)
+        is_quiet = not progress or len(digest_k) < MANY
+        with bar(len(digest_k) + REPEATS * len(digest_d), "looking for copies", "step", is_quiet) as ticks:
+            sketches = _sketch_images(parts, torch.from_numpy(first_d), ticks.update)
+            similar = _group_sketches(sketches, limit, ticks.update)
         _last_search.clear()
         _last_search[key] = similar
     return SimilarImages(similar.group_k[distinct_k], similar.is_crowded_k[distinct_k])
 
 
-def group_if_images(samples_k: Tensor) -> np.ndarray | None:
+def group_if_images(samples_k: Tensor, progress: bool = False) -> np.ndarray | None:
     """Return the group of each image; None for other samples, whose copies all have the same digest."""
-    return group_images([samples_k]).group_k if samples_k.dim() == 4 else None
+    return group_images([samples_k], progress=progress).group_k if samples_k.dim() == 4 else None
 
 
-def _sketch_images(parts: Sequence[Tensor], ids_d: Tensor) -> Sketches:
+def _sketch_images(parts: Sequence[Tensor], ids_d: Tensor, progress: Progress) -> Sketches:
     """Return the sketches of the images with these ids, which count through all parts."""
     channels, height, width = parts[0].shape[1:]
     count = max(1, PIXELS_AT_ONCE // (channels * height * width))
@@ -113,6 +121,7 @@ def _sketch_images(parts: Sequence[Tensor], ids_d: Tensor) -> Sketches:
         outlines.append(_scale_to_length(_shrink(16 * grey_b1SS, outline_side).flatten(1)))
         means.append(mean_bC)
         contrasts.append(values_bF.square().sum(1).sqrt())
+        progress(len(images_bCHW))
     return Sketches(*(torch.cat(chunks)[ids_d] for chunks in (values, outlines, means, contrasts)))
 
 
@@ -126,10 +135,13 @@ def _shrink(images_bCHW: Tensor, side: int) -> Tensor:
     """Return images with at most ``side`` cells a side, each a weighted mean of pixels: whole numbers in float64."""
     rows_SH = _weigh_pixels(images_bCHW.shape[2], side)
     columns_SW = _weigh_pixels(images_bCHW.shape[3], side)
-    sums_bCSS = rows_SH @ (images_bCHW.double() @ columns_SW.T)
+    is_exact = images_bCHW.dtype == torch.uint8 and 255 * rows_SH.sum(1).max() < 2**24  # in float32, which is faster
+    dtype = torch.float32 if is_exact else torch.float64
+    sums_bCSS = (rows_SH.to(dtype) @ images_bCHW.to(dtype)).double() @ columns_SW.T
     return (sums_bCSS / torch.outer(rows_SH.sum(1), columns_SW.sum(1))).round()
 
 
+@cache
 def _weigh_pixels(length: int, side: int) -> Tensor:
     """Return the weight of each pixel in each cell: triangles of whole numbers, float64 [S, length]."""
     side = min(side, length)
@@ -138,11 +150,11 @@ def _weigh_pixels(length: int, side: int) -> Tensor:
     return (2 * length - (pixel_centres - cell_centres[:, None]).abs()).clamp(min=0).double()
 
 
-def _group_sketches(sketches: Sketches, limit: float) -> SimilarImages:
+def _group_sketches(sketches: Sketches, limit: float, progress: Progress) -> SimilarImages:
     """Join the sketches that are within ``limit`` of each other, and far from all others."""
     d = len(sketches.values_dF)
     farthest = 2 * limit * LENGTH**2  # the squared difference of two sketches is twice their distance
-    distance_dK, neighbour_dK = _find_neighbours(sketches, farthest)
+    distance_dK, neighbour_dK = _find_neighbours(sketches, farthest, progress)
     is_before_gap_dK = np.zeros(distance_dK.shape, bool)
     is_before_gap_dK[:, :-1] = GAP * distance_dK[:, :-1] < distance_dK[:, 1:]
     is_before_gap_dK &= distance_dK <= farthest
@@ -166,42 +178,58 @@ def _is_slight_change(sketches: Sketches, first_p: Tensor, second_p: Tensor) -> 
     return (shift_p <= MOST_SHIFT) & has_same_contrast_p & (outline_p <= 2 * NEAR_OUTLINE * LENGTH**2)
 
 
-def _find_neighbours(sketches: Sketches, farthest: float) -> tuple[np.ndarray, np.ndarray]:
+def _find_neighbours(sketches: Sketches, farthest: float, progress: Progress) -> tuple[np.ndarray, np.ndarray]:
     """Return the squared differences to the nearest sketches in ascending order, and their ids: int64 [d, K] each.
 
     Only sketches with a neighbour within ``farthest`` get any. Places without a neighbour have a huge difference.
     """
     values_dF = sketches.values_dF
-    d = len(values_dF)
+    d, F = values_dF.shape
     nobody = 8 * LENGTH**2 * d
     ranked_dK = np.full((d, NEIGHBOURS), nobody)  # difference * d + id, so that one sort orders both
     ids = sketches.contrast_d.nonzero().squeeze(1)  # a blank image has no sketch
+    shadow_dA = _project(values_dF)
     for repeat in range(REPEATS if len(ids) > BLOCK else 1):
-        for ids_b in _divide_into_blocks(values_dF, ids, repeat):
+        directions = [hash64("near copies", repeat, depth, torch.arange(F)).sign() for depth in range(d.bit_length())]
+        for ids_b in _divide_into_blocks(values_dF @ torch.stack(directions, 1).float(), ids):
+            progress(len(ids_b))
             if len(ids_b) < 2:
                 continue
-            values_bF = values_dF[ids_b]
-            square_b = values_bF.square().sum(1)
-            distance_bb = torch.addmm(square_b, values_bF, values_bF.T, alpha=-2).add_(square_b[:, None])
-            distance_bb.fill_diagonal_(torch.inf)
-            is_near_b = distance_bb.amin(1) <= farthest
-            distances, places = distance_bb[is_near_b].topk(min(NEIGHBOURS, len(ids_b) - 1), largest=False)
-            rows = ids_b[is_near_b].numpy()
+            bound_b = _measure_distances(shadow_dA[ids_b], torch.arange(len(ids_b))).amin(1)
+            places_c = (bound_b <= 1.01 * farthest).nonzero().squeeze(1)  # with a margin for rounding
+            distance_cb = _measure_distances(values_dF[ids_b], places_c)
+            is_near_c = distance_cb.amin(1) <= farthest
+            distances, places = distance_cb[is_near_c].topk(min(NEIGHBOURS, len(ids_b) - 1), largest=False)
+            rows = ids_b[places_c[is_near_c]].numpy()
             merged = np.sort(np.hstack([ranked_dK[rows], (distances.long() * d + ids_b[places]).numpy()]))
             merged[:, 1:][merged[:, 1:] == merged[:, :-1]] = nobody  # found in an earlier repeat
             ranked_dK[rows] = np.sort(merged)[:, :NEIGHBOURS]
     return ranked_dK // d, ranked_dK % d
 
 
-def _divide_into_blocks(values_dF: Tensor, ids: Tensor, repeat: int, depth: int = 0) -> Iterator[Tensor]:
-    """Halve the sketches until each block is small. The directions are fixed, so a new image changes few blocks."""
+def _project(values_dF: Tensor) -> Tensor:
+    """Return the sketches along their principal axes [d, A]. That brings no two of them further apart."""
+    some_bF = values_dF[:: max(1, len(values_dF) // BLOCK)].double()
+    axes_FA = torch.linalg.eigh(some_bF.T @ some_bF).eigenvectors[:, -AXES:]
+    return values_dF @ axes_FA.float()
+
+
+def _measure_distances(values_bF: Tensor, places_c: Tensor) -> Tensor:
+    """Return the squared differences [c, b] of some rows to all others; to itself, a row has an infinite one."""
+    square_b = values_bF.square().sum(1)
+    distance_cb = torch.addmm(square_b, values_bF[places_c], values_bF.T, alpha=-2).add_(square_b[places_c, None])
+    return distance_cb.scatter_(1, places_c[:, None], torch.inf)
+
+
+def _divide_into_blocks(along: Tensor, ids: Tensor) -> Iterator[Tensor]:
+    """Halve the sketches until each block is small, by their places ``along`` one direction after another.
+
+    The directions are fixed, so a new image changes few blocks."""
     if len(ids) <= BLOCK:
         yield ids
         return
-    direction_F = hash64("near copies", repeat, depth, torch.arange(values_dF.shape[1])).sign().float()
-    order = (values_dF[ids] @ direction_F).argsort(stable=True)
-    for half in ids[order].chunk(2):
-        yield from _divide_into_blocks(values_dF, half, repeat, depth + 1)
+    for half in ids[along[ids, 0].argsort(stable=True)].chunk(2):
+        yield from _divide_into_blocks(along[:, 1:], half)
 
 
 def join_pairs(first_p: np.ndarray, second_p: np.ndarray, d: int) -> np.ndarray:

@@ -266,9 +266,10 @@ def say_levels(low: float, high: float) -> str:
 def _notes(files: list[str], pictures: list[Picture], reading: Reading, grey: bool) -> Iterator[str]:
     """What of the images is not in the samples, and what to do about it."""
     count = len(files)
-    folder = os.path.commonpath([os.path.dirname(os.path.abspath(file)) for file in files])
-    coloured = [os.path.relpath(file, folder) for file, one in zip(files, pictures, strict=True) if one.coloured]
+    coloured = [file for file, one in zip(files, pictures, strict=True) if one.coloured]
     if 0 < len(coloured) < count / 2:
+        folder = os.path.commonpath([os.path.dirname(os.path.abspath(file)) for file in files])
+        coloured = [os.path.relpath(file, folder) for file in coloured]
         what = "all are read in greyscale" if grey else "all are read in colour"
         yield f"{len(coloured):,} of {count:,} images have colour ({listed(coloured, most=3)}): {what}"
     if transparent := sum(one.transparent for one in pictures):
@@ -409,5 +410,8 @@ def _is_grey(picture: Image.Image) -> bool:
 
 def _has_colour(picture: Image.Image) -> bool:
     """Whether any pixel of an RGB picture is not grey. Channels one level apart are: WebP leaves that of grey ones."""
+    centre: Any = picture.getpixel((picture.width // 2, picture.height // 2))
+    if max(centre) - min(centre) > 2:  # which settles it for most photographs
+        return True
     red, green, blue = picture.split()
     return any(ImageChops.difference(red, other).getextrema()[1] > 1 for other in (green, blue))

@@ -76,7 +76,7 @@ def decode_samples(
     needed = [[sample.label for sample in samples]]
     if owners is not None:
         needed.append(owners[kept_files].tolist())
-    ties = Ties(digest_k, group_if_images(decoded.inputs) if found.needs_test else None)
+    ties = Ties(digest_k, group_if_images(decoded.inputs, options.progress) if found.needs_test else None)
     ties = tie_samples(ties, details, [sample.part for sample in samples], needed, options)
     order_k = np.arange(len(samples))
     if found.needs_test:

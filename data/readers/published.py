@@ -29,7 +29,7 @@ import torch
 
 from decentralized.data.core.arrays import Arrays, ReadOptions
 from decentralized.data.core.holdout import split_validation
-from decentralized.data.readers.downloads import download_file, has_md5
+from decentralized.data.readers.downloads import download_from_any, has_md5
 from decentralized.data.tasks.classification import Classification
 from decentralized.utils.errors import UsageError
 
@@ -106,7 +106,7 @@ def _idx(class_name: str, path: Path, download: bool) -> Arrays:
         found = next((place for place in places if all(place)), [])
         if not found and download:
             for file, md5 in files:
-                _fetch(source.mirrors, file, md5)
+                download_from_any([mirror + file.name for mirror in source.mirrors], file, md5, progress=True)
                 found.append(file)
         read_from = Path(root) / class_name / "raw"
         read_from.mkdir(parents=True)
@@ -118,17 +118,6 @@ def _idx(class_name: str, path: Path, download: bool) -> Arrays:
         train, test = (source(root, train=train) for train in (True, False))
     images = [split.data[:, None] for split in (train, test)]
     return Arrays(images[0], train.targets, images[1], test.targets, Classification(source.classes))
-
-
-def _fetch(mirrors: list[str], file: Path, md5: str) -> None:
-    """Download a file from the first mirror that has it whole. Raises what the first one did where none has."""
-    errors = []
-    for mirror in mirrors:
-        try:
-            return download_file(mirror + file.name, file, md5, progress=True)
-        except (OSError, HTTPException) as error:
-            errors.append(error)
-    raise errors[0]
 
 
 def _whole_idx(folder: Path, name: str) -> Path | None:

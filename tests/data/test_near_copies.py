@@ -3,6 +3,7 @@
 import csv
 import json
 import re
+from functools import partial
 
 import numpy as np
 import pytest
@@ -18,6 +19,7 @@ from decentralized.data.core.near_copies import group_images
 from decentralized.data.dataset_loader import load_dataset
 from decentralized.data.duplicates import find_copies, say_copies
 from decentralized.data.tasks.classification import Classification
+from decentralized.utils.process.progress import ignored
 from decentralized.visualization.report import write_report
 from tests.command import arguments
 
@@ -198,3 +200,24 @@ def test_the_benchmark_measures_a_small_folder(tmp_path):
     assert benchmark.main(flags) == 0
     record = json.loads((tmp_path / "out.json").read_text())
     assert record["grouped"]["CIFAR-10"] == 0 and record["found"]["half the size, JPEG 75"] == 1
+
+
+def test_the_quick_comparison_loses_no_neighbour(monkeypatch):
+    generator = torch.Generator().manual_seed(0)
+    smooth = torch.nn.functional.interpolate(torch.rand(300, 3, 9, 9, generator=generator), 32, mode="bilinear")
+    noise = torch.linspace(0, 0.3, 300)[:, None, None, None] * torch.randn(smooth.shape, generator=generator)
+    images = (255 * torch.cat([smooth, smooth + noise]).clamp(0, 1)).byte()
+    sketches = near_copies._sketch_images([images], torch.arange(len(images)), ignored)
+    search = partial(near_copies._find_neighbours, sketches, 2 * near_copies.NEAR * near_copies.LENGTH**2, ignored)
+    distances, neighbours = search()
+    monkeypatch.setattr(near_copies, "_project", lambda values: values[:, :1] * 0)  # which excludes nobody
+    assert all((one == other).all() for one, other in zip((distances, neighbours), search(), strict=True))
+    assert 100 < (neighbours[:300, 0] == np.arange(300, 600)).sum() < 300
+
+
+def test_a_long_search_shows_its_progress(monkeypatch, capsys):
+    monkeypatch.setattr(near_copies, "MANY", 50)
+    monkeypatch.setattr("decentralized.utils.process.progress.has_terminal", lambda: True)
+    for count, is_shown in ((49, False), (50, True)):
+        group_images([torch.arange(count * 16).view(count, 1, 4, 4).div(4).byte()], progress=True)
+        assert ("looking for copies" in capsys.readouterr().err) is is_shown

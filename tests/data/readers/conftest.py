@@ -16,6 +16,7 @@ def server(monkeypatch):
     with serve_files() as server:
         server.pauses = []
         monkeypatch.setattr(downloads, "sleep", server.pauses.append)
+        monkeypatch.setattr(downloads, "MIRRORS", {})
         for source in (datasets.CIFAR10, datasets.CIFAR100):
             monkeypatch.setattr(source, "url", server.url + source.filename)
         splits = {split: [server.url + name, name, md5] for split, (_, name, md5) in datasets.SVHN.split_list.items()}

@@ -124,6 +124,25 @@ def test_another_file_than_the_original_is_refused(server, tmp_path):
     assert list(tmp_path.iterdir()) == []
 
 
+@pytest.mark.parametrize("mirrored", [CONTENT, CONTENT[::-1], None], ids=["right", "changed", "missing"])
+def test_a_mirror_serves_only_if_it_has_the_original(server, tmp_path, mirrored):
+    md5 = hashlib.md5(CONTENT).hexdigest()
+    downloads.MIRRORS[md5] = server.url + "mirrored"
+    if mirrored != CONTENT:
+        server.files["archive"] = CONTENT
+    if mirrored:
+        server.files["mirrored"] = mirrored
+    downloads.download_published("cifar10", tmp_path, [(server.url + "archive", tmp_path / "archive", md5)], False)
+    assert [file.read_bytes() for file in tmp_path.iterdir()] == [CONTENT]
+
+
+def test_both_cifars_have_a_mirror():
+    from decentralized.utils.torchvision_shim import torchvision
+
+    for source in (torchvision.datasets.CIFAR10, torchvision.datasets.CIFAR100):
+        assert downloads.MIRRORS[source.tgz_md5].endswith(source.filename)
+
+
 @pytest.mark.parametrize("name", CLASSES)
 def test_the_copy_of_the_hub_is_named_and_then_used(server, tmp_path, capsys, name):
     folder = tmp_path / "hub"
