@@ -26,6 +26,7 @@ from decentralized.training.core.prepared_job import Job
 from decentralized.training.protocols import has_whole_rounds
 from decentralized.utils.args import Config
 from decentralized.utils.config.from_record import recorded_fields
+from decentralized.utils.config.network_kinds import QUICK_NETWORKS
 from decentralized.utils.config.skew_flags import REMEDIES
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.shell_words import quote_word
@@ -97,6 +98,8 @@ def recall_defaults(team: Team, flags: Mapping[str, Any], folder: Path | None) -
     plain["separate_tests"] = False  # the owners keep their splits
     plain["keep_best"] = False  # whose sum the journal of an older team lacks
     plain["winograd"] = False
+    if flags.get("model") in QUICK_NETWORKS:
+        plain["head_scale"] = 1.0
     if team.terms.privacy is not None:  # its record is written at the end
         return {"pretrained": str(flags.get("model")).startswith("hf:"), "separate_tests": False}
     if folder is None or not RunFolder(folder).stage1.has_run:

@@ -14,6 +14,7 @@ from typing import Any
 
 from decentralized.storage.checked_json import read_json
 from decentralized.storage.formats import FORMAT
+from decentralized.utils.config.network_kinds import QUICK_NETWORKS
 
 Json = dict[str, Any]
 OWN_DATA = r"(?!(digits|svhn|cifar100?|tinyimagenet|(fashion|k)?mnist|elpv|air|timeseries(-\w+)?|None)$).*"
@@ -70,7 +71,11 @@ def upgrade_settings(stored: Mapping[str, Any], run_format: int) -> Json:
         settings.setdefault("sample_rate", 8000)  # which now follows the files
     if re.fullmatch(OWN_DATA, str(stored.get("dataset_name"))):
         settings.setdefault("separate_tests", False)  # the run keeps its split
+    if stored.get("dataset_name") == "svhn":
+        settings["photo_augment"] = "none"
     settings.setdefault("winograd", False)
+    if {settings.get("model"), settings.get("model_B")} & set(QUICK_NETWORKS):
+        settings.setdefault("head_scale", 1.0)
     if stored.get("tensorboard"):
         settings["log"] = list(dict.fromkeys([*stored.get("log", ()), "tensorboard"]))
     for name in ("model", "model_B"):

@@ -30,7 +30,7 @@ from decentralized.training.storage.described_columns import say_columns, write_
 from decentralized.training.storage.listed_copies import list_data_notes, say_copy_groups, write_copies
 from decentralized.training.storage.stored_corrections import store_corrections
 from decentralized.utils.args import Config
-from decentralized.utils.config.augmentation import may_mirror_own_images
+from decentralized.utils.config.augmentation import may_augment_photos
 from decentralized.utils.config.conditions import WITHOUT_SERVER, asks_graph
 from decentralized.utils.config.origins import find_end_of_seeds, find_origins
 from decentralized.utils.config.skew_flags import is_used
@@ -115,8 +115,8 @@ def introduce_run(job: Job, rounds: int, run_dir: Path) -> None:
 
 
 def announce_mirroring(job: Job) -> None:
-    """Say whether a user's colour images are mirrored by default."""
-    if not may_mirror_own_images(vars(job.config)) or job.dataset.channels != 3:
+    """Say whether colour images are mirrored by default."""
+    if not may_augment_photos(vars(job.config)) or job.dataset.channels != 3:
         return
     if "flip" in job.samples.augmentation:
         say_once("training images are mirrored at random, since no class shows a direction; --augment changes that")
@@ -129,7 +129,7 @@ def suggest_augmentation(job: Job) -> None:
     config, dataset = job.config, job.dataset
     if config.augment != "auto" or job.samples.augmentation != "none" or config.trainable == "head":
         return
-    if may_mirror_own_images(vars(config)) or is_published_data(config.dataset_name):
+    if may_augment_photos(vars(config)) or is_published_data(config.dataset_name):
         return
     if dataset.pictures and dataset.channels == 3 and not find_direction(dataset):
         say_once("colour images from arrays are not augmented: photographs gain from --augment flip")

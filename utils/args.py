@@ -36,6 +36,7 @@ from decentralized.utils.config.fields import (
     flag_group,
 )
 from decentralized.utils.config.network_flags import PipelineFlags, SizeFlags, SplitFlags
+from decentralized.utils.config.network_kinds import QUICK_NETWORKS
 from decentralized.utils.config.run_flags import RunFlags
 from decentralized.utils.config.skew_flags import SkewFlags
 from decentralized.utils.config.training_flags import ADAM, DECAYS, LOSS, MULTISTEP, STOPS, PrivacyFlags
@@ -69,7 +70,7 @@ class SampleFlags:
     augment: str = flag(
         "auto", help="data augmentation during training. Images take 'crop' (a random crop), 'flip' (a horizontal "
         "flip), 'crop_flip' or 'shift_flip' (a shift by up to two pixels, and a flip). Sequences take 'noise' or "
-        "'mask'. 'auto' means --photo_augment for colour photographs, and 'none' otherwise. It does not flip your own "
+        "'mask'. 'auto' means --photo_augment for colour photographs, and 'none' otherwise. It does not flip "
         "images if a class has a direction",
         choices=("auto", "none", "crop", "flip", "crop_flip", "shift_flip", "noise", "mask"),
     )
@@ -77,7 +78,7 @@ class SampleFlags:
         None, help="what --augment auto means for colour photographs. A run keeps its choice (default: 'shift_flip' "
         "for resnet_quick; 'flip' for fine-tuning, and below 20 epochs for cnn_quick, "
         "squeezenet_bn and ResNets; otherwise 'crop_flip')",
-        choices=("flip", "crop_flip", "shift_flip"),
+        choices=("none", "flip", "crop_flip", "shift_flip"),
         when=When(lambda c: may_augment_photos(vars(c)), "it applies where --augment auto augments photographs"),
     )
     scale: bool = flag(
@@ -218,6 +219,10 @@ class ModelFlags:
         False, help="make training smoother, so that influence scores are more reliable. This replaces ReLU with GELU "
         "and max-pooling with average pooling, and enlarges the initial weights before BatchNorm "
         "(docs/manual/influence.md)",
+    )
+    head_scale: float | None = flag(
+        None, help="enlarge the inputs of the last layer by this factor, so that it learns faster (default: the square "
+        "root of a tenth of the classes, but at least 1)", check=POSITIVE, when=only("model", *QUICK_NETWORKS),
     )
     init: str = flag(
         "common", help="initial parameters. With 'common', all workers start from the same parameters. With "

@@ -44,6 +44,8 @@ PRETRAINED = {
     "densenet121": "densenet121",
 }
 
+PHOTOGRAPHS = ("cifar10", "cifar100", "svhn", "tinyimagenet")  # the published data sets of colour images
+
 RECOGNITION = {  # (path, column with texts) -> a name of DATASETS: what --dataset_path holds, where no name is given
     "arrays": "decentralized.api.inputs.array_file:find_usual_network",  # (path) -> the network for a .npz file
     "colours": "decentralized.training.core.data_split:has_colour_images",  # (config)

@@ -133,15 +133,14 @@ def cnn_20_50(num_classes: int, image_shape: tuple[int, int, int]) -> nn.Sequent
     return network
 
 
-def cnn_quick(num_classes: int, image_shape: tuple[int, int, int]) -> nn.Sequential:
+def cnn_quick(num_classes: int, image_shape: tuple[int, int, int], head_scale: float | None = None) -> nn.Sequential:
     """Return a fixed whitening layer, four convolutions, and a head that reads the four quarters of the image.
 
     It learns photographs in a few epochs on a CPU, by three ideas of airbench (Jordan 2024, arXiv 2404.00498): the
     first layer whitens patches, convolutions start as the identity, and the head gets small inputs. Here the whitening
     is a fixed frequency transform with BatchNorm, so that no worker needs another's data to build the network."""
     whitening, quarter_pooling = make_outer_layers(image_shape)
-    head = nn.Linear(4 * 96, num_classes)
-    nn.init.uniform_(head.weight, -0.25, 0.25)  # large enough to pass gradients on from the first step
+    head = make_head(4 * 96, num_classes, deviation=0.1, scale=head_scale)
     return nn.Sequential(
         whitening,
         Block(whitening.norm.num_features, 48, is_pooled=True),
@@ -150,9 +149,25 @@ def cnn_quick(num_classes: int, image_shape: tuple[int, int, int]) -> nn.Sequent
         Block(96, 96),
         quarter_pooling,
         nn.Flatten(),
-        SmallFeatures(),
-        head,
+        *head,
     )
+
+
+def make_head(features: int, num_classes: int, deviation: float, scale: float | None) -> tuple[nn.Module, nn.Linear]:
+    """Return the last two layers of a quick network. ``deviation``: of the features, as it suits ten classes."""
+    scale = scale or choose_head_scale(num_classes)
+    head = nn.Linear(features, num_classes)
+    bound = 0.25 / scale  # large enough to pass gradients on from the first step
+    nn.init.uniform_(head.weight, -bound, bound)
+    return SmallFeatures(deviation * scale), head
+
+
+def choose_head_scale(num_classes: int) -> float:
+    """Return by how much a head's inputs are enlarged, and its first weights shrunk.
+
+    A class's weights learn from its share of the batch, at a speed that grows with the square of the inputs. This
+    keeps that speed as it is with ten classes."""
+    return math.sqrt(max(1, num_classes / 10))
 
 
 def make_outer_layers(image_shape: tuple[int, int, int]) -> tuple[Whitening, nn.MaxPool2d]:

@@ -6,13 +6,13 @@ import math
 
 from torch import nn
 
-from decentralized.networks.architectures.cnn import Block, SmallFeatures, Whitening
+from decentralized.networks.architectures.cnn import Block, Whitening, make_head
 
 WIDTHS = (32, 64, 128)
 FEATURE_DEVIATION = 0.087  # which gives the features the length of cnn_quick's
 
 
-def resnet_quick(num_classes: int, image_shape: tuple[int, int, int]) -> nn.Sequential:
+def resnet_quick(num_classes: int, image_shape: tuple[int, int, int], head_scale: float | None = None) -> nn.Sequential:
     """Return a whitening at full resolution, three pooled blocks with a residual one each, and a linear head.
 
     It is made for grey and colour images of 8 to 64 pixels. The head reads the four quarters of the image.
@@ -31,13 +31,10 @@ def resnet_quick(num_classes: int, image_shape: tuple[int, int, int]) -> nn.Sequ
             sides = [math.ceil(side / 2) for side in sides]
 
     quarter_height, quarter_width = (math.ceil(side / 2) for side in sides)
-    head = nn.Linear(4 * channels, num_classes)
-    nn.init.uniform_(head.weight, -0.25, 0.25)  # large enough to pass gradients on from the first step
     return nn.Sequential(
         whitening,
         *blocks,
         nn.MaxPool2d((quarter_height, quarter_width), ceil_mode=True),
         nn.Flatten(),
-        SmallFeatures(FEATURE_DEVIATION),
-        head,
+        *make_head(4 * channels, num_classes, FEATURE_DEVIATION, head_scale),
     )

@@ -9,10 +9,12 @@ import torch
 from torch import Tensor, nn
 from torch.nn import functional as F
 
-from decentralized.networks.architectures.cnn import SmallFeatures, make_outer_layers
+from decentralized.networks.architectures.cnn import make_head, make_outer_layers
 
 
-def squeezenet_bn(num_classes: int, image_shape: tuple[int, int, int]) -> nn.Sequential:
+def squeezenet_bn(
+    num_classes: int, image_shape: tuple[int, int, int], head_scale: float | None = None
+) -> nn.Sequential:
     """Return the eight Fire modules of SqueezeNet 1.1 (Iandola et al., 2016), for images of 8 to 64 pixels.
 
     Published weights do not fit, since it differs from that network:
@@ -25,8 +27,8 @@ def squeezenet_bn(num_classes: int, image_shape: tuple[int, int, int]) -> nn.Seq
     whitening, quarter_pooling = make_outer_layers(image_shape)
     stem = nn.Conv2d(whitening.norm.num_features, 64, kernel_size=3, padding=1, bias=False)
     nn.init.dirac_(stem.weight[: stem.in_channels])
-    head = nn.Linear(4 * 512, num_classes)
-    nn.init.uniform_(head.weight, -0.25, 0.25)  # large enough to pass gradients on from the first step
+    # The features get about the length of cnn_quick's, whose learning rate this network shares.
+    head = make_head(4 * 512, num_classes, deviation=0.05, scale=head_scale)
     network = nn.Sequential(
         whitening,
         stem,
@@ -44,8 +46,7 @@ def squeezenet_bn(num_classes: int, image_shape: tuple[int, int, int]) -> nn.Seq
         Fire(512, 64, 512),
         quarter_pooling,
         nn.Flatten(),
-        SmallFeatures(deviation=0.05),  # about the length of cnn_quick's features, whose learning rate it shares
-        head,
+        *head,
     )
     with torch.no_grad():
         for layer in network.modules():

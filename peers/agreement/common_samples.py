@@ -36,7 +36,7 @@ from decentralized.peers.upgrade import is_older_team, restore_reading
 from decentralized.storage.checked_json import Count, Positive
 from decentralized.training.core.fitting_length import choose_values
 from decentralized.training.core.image_size import resize_arrays
-from decentralized.utils.config.augmentation import may_mirror_own_images
+from decentralized.utils.config.augmentation import may_augment_photos
 from decentralized.utils.digest import digest_json
 from decentralized.utils.errors import show_text
 
@@ -174,7 +174,7 @@ def outline_samples(own: OwnSamples, has_names: bool, team_format: int) -> Outli
 
 def find_own_direction(own: OwnSamples) -> bool:
     """Return whether an owner's images must not be mirrored. Their mirror images may be another owner's class."""
-    if not may_mirror_own_images(vars(own.config)):
+    if not may_augment_photos(vars(own.config)):
         return False
     data = own.arrays
     return has_direction(data.inputs_n, data.task.strata(data.targets_n), has_all_classes=False)

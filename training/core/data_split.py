@@ -38,7 +38,7 @@ from decentralized.training.core.start_model import choose_read_options, find_st
 from decentralized.training.core.validation_set import advise_more_validation
 from decentralized.utils.args import Config, ShardFlags
 from decentralized.utils.config import defaults
-from decentralized.utils.config.augmentation import may_mirror_own_images
+from decentralized.utils.config.augmentation import may_augment_photos
 from decentralized.utils.config.data_flags import ReaderFlags
 from decentralized.utils.config.fields import select_group
 from decentralized.utils.config.network_kinds import models_language
@@ -208,7 +208,7 @@ def split_data(config: Config) -> DataSplit:
     owners = None
     if config.partition_kind == "natural" and owner_n is not None:
         owners = [int(owner_n[s[0]]) for s in positions]
-    is_directed = may_mirror_own_images(vars(config)) and find_direction(dataset)
+    is_directed = may_augment_photos(vars(config)) and find_direction(dataset)
     original_targets_n = dataset.targets_n
     dataset, corruption = corrupt(
         dataset, shards, config.flip_labels, config.bad_data, derive_seed(config.seed, "corruption"),

@@ -386,9 +386,9 @@ def start_of(seed: int, k: int = 0) -> int:
     return derive_seed(seed, "init", k) % 2**32
 
 
-def sizes_of(config: Config, vocabulary: int) -> dict[str, int]:
+def sizes_of(config: Config, vocabulary: int) -> dict[str, Any]:
     """Return the sizes that a network is asked for beside the shape of its samples."""
-    sizes = {"vocabulary": vocabulary, **select_group(config, SizeFlags)}
+    sizes = {"vocabulary": vocabulary, "head_scale": config.head_scale, **select_group(config, SizeFlags)}
     if config.model.startswith("timm:") and config.pretrained:
         # It then sees images at the size of its weights, unless a flag says another.
         sizes["is_frozen"] = config.trainable != "all" and config.image_size is None

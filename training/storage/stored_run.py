@@ -194,6 +194,8 @@ def use_stored_length(config: C, record: dict[str, Any]) -> C:
     )
     if record.get("separate_tests") is False:  # an older run keeps its split
         config = dataclasses.replace(config, separate_tests=False)
+    if record.get("head_scale") == 1 and config.head_scale is None:  # and its network
+        config = dataclasses.replace(config, head_scale=record["head_scale"])
     restarts = tuple(record.get("restarts", ()))
     if config.restarts not in ((), restarts) or record["epochs"] > config.epochs:
         return config

@@ -10,10 +10,9 @@ from collections.abc import Mapping
 from typing import Any
 
 from decentralized.utils.config.network_kinds import QUICK_NETWORKS, is_fine_tuning
-from decentralized.utils.registry import get_reader_name
+from decentralized.utils.registry import PHOTOGRAPHS, get_reader_name
 
-NATURAL_IMAGES = ("cifar10", "cifar100", "tinyimagenet", "imagefolder")
-UNMIRRORED = {"flip": "none", "crop_flip": "crop", "shift_flip": "crop"}
+UNMIRRORED = {"none": "none", "flip": "none", "crop_flip": "crop", "shift_flip": "crop"}
 
 
 def resolve_augmentation(settings: Mapping[str, Any], has_colour_images: bool, has_direction: bool = False) -> str:
@@ -35,11 +34,7 @@ def choose_photo_augmentation(settings: Mapping[str, Any]) -> str:
 
 
 def may_augment_photos(flags: Mapping[str, Any]) -> bool:
-    """Return whether ``--augment auto`` would augment the colour images of a run."""
-    is_auto = flags.get("augment", "auto") == "auto"
-    return is_auto and flags.get("trainable") != "head" and get_reader_name(flags.get("dataset_name")) in NATURAL_IMAGES
-
-
-def may_mirror_own_images(flags: Mapping[str, Any]) -> bool:
-    """Return whether ``--augment auto`` would mirror a user's colour images, of whose classes nothing is known."""
-    return may_augment_photos(flags) and get_reader_name(flags.get("dataset_name")) == "imagefolder"
+    """Return whether ``--augment auto`` would augment the colour images of a run. Arrays may hold anything."""
+    name = flags.get("dataset_name")
+    has_images = name in PHOTOGRAPHS or get_reader_name(name) == "imagefolder"
+    return flags.get("augment", "auto") == "auto" and flags.get("trainable") != "head" and has_images

@@ -10,10 +10,9 @@ from typing import Any
 from decentralized.utils.args import Config
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.command import compute_once
-from decentralized.utils.registry import RECOGNITION, is_published_data, is_table_data, load
+from decentralized.utils.registry import PHOTOGRAPHS, RECOGNITION, is_published_data, is_table_data, load
 
 OWN_DATA = ("table", "text", "imagefolder", "audiofolder", "arrays")  # with labels, and perhaps with owners
-PHOTOGRAPHS = ("cifar10", "cifar100", "svhn", "tinyimagenet")
 
 
 def recognize_data(s: Settings) -> str:
