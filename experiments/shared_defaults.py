@@ -13,7 +13,7 @@ from typing import Any
 
 from decentralized.utils.args import Config
 from decentralized.utils.config.conditions import without_effect
-from decentralized.utils.config.defaults import choose_defaults, is_default, needs_table_size
+from decentralized.utils.config.defaults import choose_defaults, is_default, needs_data_size
 from decentralized.utils.config.named_run import list_continued_cells
 from decentralized.utils.config.parser import make_config
 from decentralized.utils.config.skew_flags import REMEDIES
@@ -72,7 +72,7 @@ def list_effective_defaults(command: type[Config], flags: Flags) -> dict[str, An
         config = command(**defaults, **flags)
     except UsageError:
         return {}
-    if config.num_workers is None or needs_table_size(config):
+    if config.num_workers is None or needs_data_size(config):
         from decentralized.training.core.data_split import resolve_workers  # which loads PyTorch
 
         with contextlib.suppress(UsageError), refuse_without_memory():

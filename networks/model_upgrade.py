@@ -13,13 +13,11 @@ from typing import Any
 from decentralized.storage.checked_json import read_json
 from decentralized.storage.folder_reader import RunFolder
 from decentralized.storage.tensor_files import read_tensor_file
-from decentralized.storage.upgrade import upgrade_network_name
-from decentralized.utils.config.network_kinds import QUICK_NETWORKS
+from decentralized.storage.upgrade import UNSCALED_NETWORKS, upgrade_network_name
 from decentralized.utils.errors import UsageError
 from decentralized.utils.files import parse_json
 
 LAST_IMPLICIT = 18  # the last format whose number decided how a model is built and fed
-LAST_UNSCALED = 19  # up to this format, the head of a quick network did not follow the number of classes
 Metadata = dict[str, Any]
 
 
@@ -36,7 +34,7 @@ def parse_metadata(header: Mapping[str, str]) -> Metadata:
 def upgrade_model(path: Path, stored: Metadata) -> Metadata:
     """Return the metadata with which today's code builds and feeds the model as its own version did."""
     file_format = int(stored.get("format", 1))
-    if file_format <= LAST_UNSCALED and stored["model"] in QUICK_NETWORKS:
+    if file_format <= 19 and stored["model"] in UNSCALED_NETWORKS:
         stored = stored | {"sizes": stored.get("sizes", {}) | {"head_scale": 1.0}}
     if file_format > LAST_IMPLICIT:
         return stored

@@ -21,12 +21,11 @@ from typing import Any, Protocol
 from decentralized.storage.folder_reader import RunFolder
 from decentralized.storage.formats import FORMAT
 from decentralized.storage.recorded_columns import add_recorded_reading
-from decentralized.storage.upgrade import has_full_last_round, is_older, read_run_config
+from decentralized.storage.upgrade import UNSCALED_NETWORKS, has_full_last_round, is_older, read_run_config
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.protocols import has_whole_rounds
 from decentralized.utils.args import Config
 from decentralized.utils.config.from_record import recorded_fields
-from decentralized.utils.config.network_kinds import QUICK_NETWORKS
 from decentralized.utils.config.skew_flags import REMEDIES
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.shell_words import quote_word
@@ -98,8 +97,10 @@ def recall_defaults(team: Team, flags: Mapping[str, Any], folder: Path | None) -
     plain["separate_tests"] = False  # the owners keep their splits
     plain["keep_best"] = False  # whose sum the journal of an older team lacks
     plain["winograd"] = False
-    if flags.get("model") in QUICK_NETWORKS:
-        plain["head_scale"] = 1.0
+    if flags.get("model") in UNSCALED_NETWORKS:
+        plain |= {"head_scale": 1.0, "epochs": 10}
+    if flags.get("model") == "resnet_quick":
+        plain["photo_augment"] = "shift_flip"
     if team.terms.privacy is not None:  # its record is written at the end
         return {"pretrained": str(flags.get("model")).startswith("hf:"), "separate_tests": False}
     if folder is None or not RunFolder(folder).stage1.has_run:

@@ -14,9 +14,9 @@ from typing import Any
 
 from decentralized.storage.checked_json import read_json
 from decentralized.storage.formats import FORMAT
-from decentralized.utils.config.network_kinds import QUICK_NETWORKS
 
 Json = dict[str, Any]
+UNSCALED_NETWORKS = ("cnn_quick", "squeezenet_bn", "resnet_quick")  # up to format 19, their heads had the scale 1
 OWN_DATA = r"(?!(digits|svhn|cifar100?|tinyimagenet|(fashion|k)?mnist|elpv|air|timeseries(-\w+)?|None)$).*"
 
 
@@ -73,8 +73,10 @@ def upgrade_settings(stored: Mapping[str, Any], run_format: int) -> Json:
         settings.setdefault("separate_tests", False)  # the run keeps its split
     if stored.get("dataset_name") == "svhn":
         settings["photo_augment"] = "none"
+    if (settings.get("model"), stored.get("dataset_name")) == ("resnet_quick", "imagefolder"):
+        settings["photo_augment"] = stored.get("photo_augment") or "shift_flip"  # which crops images with a direction
     settings.setdefault("winograd", False)
-    if {settings.get("model"), settings.get("model_B")} & set(QUICK_NETWORKS):
+    if settings.get("model") in UNSCALED_NETWORKS or settings.get("model_B") in UNSCALED_NETWORKS:
         settings.setdefault("head_scale", 1.0)
     if stored.get("tensorboard"):
         settings["log"] = list(dict.fromkeys([*stored.get("log", ()), "tensorboard"]))

@@ -156,6 +156,8 @@ def describe_slow_training(job: Job, rounds: int) -> str | None:
     if len(job.samples.shape) != 3 or config.model == "cnn_quick" or job.sample_products < QUICK_PRODUCTS:
         return f"{duration}: it has --epochs {config.epochs:g}"
     flags = "--model cnn_quick" if max(job.samples.shape[1:]) <= 64 else "--model cnn_quick --image_size 64"
+    if config.model == "resnet_quick_64":
+        return f"{duration}: it has --epochs {config.epochs:g}, and a smaller --image_size is faster"
     if config.model == "resnet_quick":
         return f"{duration}: {flags} is faster, and less accurate"
     return f"{duration}: {flags} is made for a CPU, and learns CIFAR-10 in minutes"

@@ -69,10 +69,10 @@ class SampleFlags:
     )
     augment: str = flag(
         "auto", help="data augmentation during training. Images take 'crop' (a random crop), 'flip' (a horizontal "
-        "flip), 'crop_flip' or 'shift_flip' (a shift by up to two pixels, and a flip). Sequences take 'noise' or "
+        "flip), 'shift' (by up to two pixels), 'crop_flip' or 'shift_flip'. Sequences take 'noise' or "
         "'mask'. 'auto' means --photo_augment for colour photographs, and 'none' otherwise. It does not flip "
         "images if a class has a direction",
-        choices=("auto", "none", "crop", "flip", "crop_flip", "shift_flip", "noise", "mask"),
+        choices=("auto", "none", "crop", "flip", "shift", "crop_flip", "shift_flip", "noise", "mask"),
     )
     photo_augment: str | None = flag(
         None, help="what --augment auto means for colour photographs. A run keeps its choice (default: 'shift_flip' "
@@ -318,7 +318,8 @@ class ScheduleFlags:
 
     epochs: float = flag(  # None until the data are read: training/core/data_split.py
         40,
-        help="number of passes over the training data. For tables, the default depends on the number of rows",
+        help="number of passes over the training data. For tables and the quick ResNets, the default depends on the "
+        "size of the data",
         check=LEARNING, when=STEPS,
     )
     scheduler: str = flag(

@@ -49,6 +49,7 @@ PHOTOGRAPHS = ("cifar10", "cifar100", "svhn", "tinyimagenet")  # the published d
 RECOGNITION = {  # (path, column with texts) -> a name of DATASETS: what --dataset_path holds, where no name is given
     "arrays": "decentralized.api.inputs.array_file:find_usual_network",  # (path) -> the network for a .npz file
     "colours": "decentralized.training.core.data_split:has_colour_images",  # (config)
+    "epochs": "decentralized.training.core.data_split:count_default_epochs",  # (config)
     "owners": "decentralized.training.core.data_split:count_owners",  # (config)
     "columns": "decentralized.data.columns.column_file:find_flags",  # (path) -> the flags that --columns stands for
     "data": "decentralized.data.recognition:recognize",
@@ -102,6 +103,7 @@ NETWORKS: dict[str, Any] = {  # (outputs, input shape) -> nn.Module: networks/__
     "cnn": "decentralized.networks.architectures.cnn:cnn",
     "cnn_quick": "decentralized.networks.architectures.cnn:cnn_quick",
     "resnet_quick": "decentralized.networks.architectures.resnet_quick:resnet_quick",
+    "resnet_quick_64": "decentralized.networks.architectures.resnet_quick:resnet_quick_64",
     "cnn_smooth": "decentralized.networks.architectures.cnn:cnn_smooth",
     "cnn_smooth_group": "decentralized.networks.architectures.cnn:cnn_smooth_group",
     "cnn_smooth_direct": "decentralized.networks.architectures.cnn:cnn_smooth_direct",

@@ -9,9 +9,9 @@ from torch.autograd import forward_ad
 from torch.nn.utils import parametrizations
 
 from decentralized.networks.frozen_parts import is_fixed
+from decentralized.networks.winograd import use_winograd
 from decentralized.workers.engines.batch_statistics import Call, MeasuringNorm, mix_in
 from decentralized.workers.engines.row_layout import shell
-from decentralized.workers.winograd import use_winograd
 
 
 class OpenBatchNorm(MeasuringNorm):

@@ -34,9 +34,9 @@ from decentralized.utils.registry import DATASETS
 
 SEEDS = (101, 102, 103)  # which have chosen nothing
 BESIDE_CNN = {"ring": "", "skewed": "--alpha 0.1", "all": "--mode all", "cifar100": ""}
-FLIPPING = "--model resnet_quick --augment flip"  # as cnn_quick does by default
+FLIPPING = "--model resnet_quick --epochs 10 --augment flip"  # as cnn_quick does by default
 TRAININGS = {
-    **{f"default{seed}": f"--model resnet_quick --seed {seed}" for seed in SEEDS},
+    **{f"default{seed}": f"--model resnet_quick --epochs 10 --seed {seed}" for seed in SEEDS},
     "long": f"--model resnet_quick --epochs 35 --seed {SEEDS[0]}",
     "central": f"{FLIPPING} --seed {SEEDS[0]}",
     **{name: f"{FLIPPING} {flags} --seed {SEEDS[0]}" for name, flags in BESIDE_CNN.items()},

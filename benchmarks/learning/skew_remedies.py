@@ -33,7 +33,7 @@ from decentralized.workers.engines.shared_statistics import BACKWARD_SHARE
 
 PLAIN = "--batches equal --batch_norm local --logit_adjustment 0"
 PHOTOS = "--dataset_name cifar10_clean --model cnn_quick --augment flip --epochs 5 --amp"
-RESNET = "--dataset_name cifar10_clean --model resnet_quick --augment shift_flip --alpha 0.1 --amp"
+RESNET = "--dataset_name cifar10_clean --model resnet_quick --epochs 10 --augment shift_flip --alpha 0.1 --amp"
 REMEDIES = {
     "IID, none": f"--partition iid {PLAIN}",
     "none": f"--alpha 0.1 {PLAIN}",

@@ -92,6 +92,7 @@ PHOTO_AUGMENTATIONS: dict[str, dict[str, Any]] = {  # the arguments of augment
     "crop": {"flip": False},
     "flip": {"pad": 0},
     "crop_flip": {},
+    "shift": {"pad": 2, "mode": "replicate", "flip": False},
     "shift_flip": {"pad": 2, "mode": "replicate"},  # gentler than crop_flip, and without its black borders
 }
 

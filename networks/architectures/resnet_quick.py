@@ -17,10 +17,24 @@ def resnet_quick(num_classes: int, image_shape: tuple[int, int, int], head_scale
 
     It is made for grey and colour images of 8 to 64 pixels. The head reads the four quarters of the image.
     """
+    return build_network(num_classes, image_shape, head_scale, stride=1)
+
+
+def resnet_quick_64(
+    num_classes: int, image_shape: tuple[int, int, int], head_scale: float | None = None
+) -> nn.Sequential:
+    """Return ``resnet_quick`` for larger images. Its whitening halves them, and loses less than resizing does."""
+    return build_network(num_classes, image_shape, head_scale, stride=2)
+
+
+def build_network(
+    num_classes: int, image_shape: tuple[int, int, int], head_scale: float | None, stride: int
+) -> nn.Sequential:
+    """Return the network whose whitening has this stride."""
     image_channels, *image_sides = image_shape
-    whitening = Whitening(image_channels, stride=1)
+    whitening = Whitening(image_channels, stride)
     channels = whitening.norm.num_features
-    sides = [side - 1 for side in image_sides]
+    sides = [(side - 2) // stride + 1 for side in image_sides]
     blocks = []
     for width in WIDTHS:
         is_pooled = min(sides) > 2  # small images keep their quarters, and BatchNorm can train on a single one

@@ -32,7 +32,7 @@ from decentralized.training.setup.build import build_on_split, make_topology
 from decentralized.training.setup.execution import make_optimizer
 from decentralized.utils.args import Config
 from decentralized.utils.config.conditions import drop_unused_options
-from decentralized.utils.config.defaults import fit_to_table
+from decentralized.utils.config.defaults import fit_to_data
 from decentralized.utils.config.skew_flags import is_used
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.progress import say_once
@@ -79,7 +79,8 @@ def build_team_job(config: Config, own: Sequence[OwnSamples], pool: Pool, classe
         if not config.quiet:
             say_once(describe_changes({"context": context}))
     rows = sum(one.train for one in agreement.outlines.values())
-    config = fit_to_table(config, rows, len(agreement.parts[0].reading.get("columns", ())))
+    data = agreement.parts[0]
+    config = fit_to_data(config, rows, len(data.reading.get("columns", ())), data.inputs_n.shape[1:])
     shares = locate_shares(own, pool)
     split = split_samples(config, agreement, shares, pool)
     job = build_on_split(config, split, may_pad_rows=False)

@@ -8,9 +8,15 @@ from sklearn.datasets import load_sample_images
 
 from decentralized.api import configure_run, take_data
 from decentralized.api.call_scope import enter_call
+from decentralized.data.core.arrays import Arrays
 from decentralized.data.core.direction import has_direction
+from decentralized.data.tasks.classification import Classification
+from decentralized.storage.upgrade import upgrade_settings
 from decentralized.training.run_start import announce_mirroring, suggest_augmentation
 from decentralized.training.setup.build import build
+from decentralized.utils.args import Config
+from decentralized.utils.config.augmentation import resolve_augmentation
+from decentralized.utils.registry import DATASETS
 from tests.peers.teams import SmallTeam
 
 PHOTOGRAPHS = load_sample_images().images
@@ -94,3 +100,19 @@ def test_all_owners_follow_one_whose_class_has_a_direction(tmp_path, names, augm
     folders = [write_classes(tmp_path / "first", "temple flower"), write_classes(tmp_path / "second", names, 1)]
     owners = SmallTeam(tmp_path, folders, "--model linear --epochs 1", has_scores=False).finish("train")
     assert [owner.job.samples.augmentation for owner in owners] == [augmentation] * 2
+
+
+@pytest.mark.parametrize(("names", "expected"), [("left right", "shift"), ("up down", "shift_flip")])
+def test_the_images_of_a_published_data_set_decide_and_not_its_name(monkeypatch, tmp_path, names, expected):
+    images, labels = draw_classes(names)
+    tensors = torch.from_numpy(images).movedim(3, 1).contiguous(), torch.from_numpy(labels == labels[0]).long()
+    arrays = Arrays(*tensors, 255 - tensors[0], tensors[1], Classification("01"))
+    for name in ("svhn", "cifar10"):
+        monkeypatch.setitem(DATASETS, name, lambda *_: arrays)
+        config = Config(dataset_name=name, dataset_path=str(tmp_path / name), model="resnet_quick", num_workers=2)
+        assert build(config).samples.augmentation == expected
+
+
+def test_an_older_run_keeps_its_crops():
+    settings = upgrade_settings({"model": "resnet_quick", "dataset_name": "imagefolder", "augment": "auto"}, 19)
+    assert [resolve_augmentation(settings, True, directed) for directed in (True, False)] == ["crop", "shift_flip"]

@@ -4,6 +4,7 @@ import pytest
 
 from decentralized import main_pruned
 from decentralized.storage.run_files import read_partition
+from decentralized.training.core.data_split import resolve_workers
 from decentralized.utils.args import Config
 from decentralized.utils.config.parser import parse
 from decentralized.utils.config.pruning_flags import PruningConfig
@@ -27,9 +28,9 @@ from tests.command import load, prune
      "--model mlp --scheduler constant"),
 ])  # fmt: skip
 def test_each_network_has_the_settings_of_its_own_command(both, first, second):
-    config = parse(PruningConfig, both.split(), "")
+    config = resolve_workers(parse(PruningConfig, both.split(), ""))
     for settings, flags in ((vars(config), first), (vars(config) | config.changes_for_model_b, second)):
-        alone = vars(parse(Config, flags.split(), ""))
+        alone = vars(resolve_workers(parse(Config, flags.split(), "")))
         assert {name: settings[name] for name in OF_A_NETWORK} == {name: alone[name] for name in OF_A_NETWORK}
 
 

@@ -129,12 +129,12 @@ def choose_samples(config: Config, dataset: Dataset) -> tuple[Dataset, Tensor, T
 
 
 def resolve_workers(config: C) -> C:
-    """Return the configuration with what it leaves to the data: the size of samples, its number of workers, and of
-    tables the network, the length of the run and the smallest shard."""
+    """Return the configuration with what it leaves to the data: the size of samples, its number of workers, the
+    network, the length of the run and the smallest shard."""
     config = choose_image_size(config, load_data)
     config = fit_lengths(config, load_data)
     config = count_workers(config)
-    if not defaults.needs_table_size(config):
+    if not defaults.needs_data_size(config):
         return config
     dataset = load_data(config)
     rows = len(split_ids(config, dataset)[0])
@@ -142,7 +142,12 @@ def resolve_workers(config: C) -> C:
         fitting = max(1, rows // (3 * config.num_workers))  # a third of the mean, which random shards soon reach
         is_lower = config.partition_kind == "dirichlet" and fitting < Config.min_shard
         config = dataclasses.replace(config, min_shard=fitting if is_lower else Config.min_shard)
-    return defaults.fit_to_table(config, rows, len(dataset.reading.get("columns", ())))
+    return defaults.fit_to_data(config, rows, len(dataset.reading.get("columns", ())), dataset.inputs_n.shape[1:])
+
+
+def count_default_epochs(config: Config) -> float:
+    """Return the length that the data give a run without ``--epochs``."""
+    return resolve_workers(dataclasses.replace(config, epochs=None, download=False)).epochs  # type: ignore[arg-type]
 
 
 def has_colour_images(config: Config) -> bool:

@@ -51,7 +51,7 @@ class Execution:
     recorded in config.json, and reused by resume, replay, audit and stage 2.
 
     ``backward_share``: of shared statistics. ``largest_pass``: a batch of more samples is computed in several passes
-    (None: never). ``winograd``: see :mod:`workers.winograd`. ``skips_whitening``: see :mod:`networks.shared_norms`.
+    (None: never). ``winograd``: see :mod:`networks.winograd`. ``skips_whitening``: see :mod:`networks.shared_norms`.
     The defaults are those of runs that have recorded none."""
 
     device: str

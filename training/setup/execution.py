@@ -12,6 +12,7 @@ import torch
 from torch import nn
 
 from decentralized.data.core.batches import Batches, Samples
+from decentralized.networks import winograd
 from decentralized.networks.kernels import list_narrow_strided_layers
 from decentralized.training.core.prepared_job import Execution, Job
 from decentralized.training.protocols import load_protocol
@@ -21,7 +22,6 @@ from decentralized.utils.process.command import undo_at_end
 from decentralized.utils.process.devices import keep_products_exact, make_cudnn_deterministic, set_tf32
 from decentralized.utils.process.machine import cores
 from decentralized.utils.registry import OPTIMIZERS, load
-from decentralized.workers import winograd
 from decentralized.workers.derivatives import piece_size
 from decentralized.workers.engines.engine import IN_PARTS, Engine, cuts_batches
 from decentralized.workers.optimizers import Optimizer

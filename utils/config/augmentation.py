@@ -12,6 +12,7 @@ from typing import Any
 from decentralized.utils.config.network_kinds import QUICK_NETWORKS, is_fine_tuning
 from decentralized.utils.registry import PHOTOGRAPHS, get_reader_name
 
+# Stored runs have made crops in the place of a recorded "shift_flip".
 UNMIRRORED = {"none": "none", "flip": "none", "crop_flip": "crop", "shift_flip": "crop"}
 
 
@@ -22,13 +23,17 @@ def resolve_augmentation(settings: Mapping[str, Any], has_colour_images: bool, h
     if not has_colour_images or not may_augment_photos(settings):
         return "none"
     augmentation = choose_photo_augmentation(settings)
-    return UNMIRRORED[augmentation] if has_direction else augmentation
+    if not has_direction:
+        return augmentation
+    return "shift" if augmentation == "shift_flip" and not settings["photo_augment"] else UNMIRRORED[augmentation]
 
 
 def choose_photo_augmentation(settings: Mapping[str, Any]) -> str:
     """Return the augmentation of photographs."""
     if settings["model"] == "resnet_quick":  # without shifts, it memorizes half of CIFAR-10 in the steps of ten epochs
         return settings["photo_augment"] or "shift_flip"
+    if settings["model"] == "resnet_quick_64":  # on images of twice the side, a crop is such a shift
+        return settings["photo_augment"] or "crop_flip"
     is_usually_short = settings["model"] in QUICK_NETWORKS or is_fine_tuning(settings)
     return settings["photo_augment"] or ("flip" if is_usually_short else "crop_flip")
 

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import dataclasses
 import math
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from types import SimpleNamespace as Settings
 from typing import Any, NamedTuple, TypeVar
@@ -20,7 +20,7 @@ from decentralized.utils.args import Config
 from decentralized.utils.config import data_facts, network_kinds
 from decentralized.utils.config.augmentation import may_augment_photos
 from decentralized.utils.config.conditions import MAY_RETURN
-from decentralized.utils.config.network_kinds import QUICK_NETWORKS, RESNETS, TABLE_NETWORKS
+from decentralized.utils.config.network_kinds import QUICK_NETWORKS, QUICK_RESNETS, RESNETS, TABLE_NETWORKS
 from decentralized.utils.config.skew_flags import may_use
 from decentralized.utils.process.progress import say_once
 from decentralized.utils.registry import BUILT_IN, NEIGHBOURS, SERVERLESS, SERVERS, find_built_in, get_reader_name
@@ -31,11 +31,14 @@ SERIES = ("air", "timeseries")
 SGD = ("sgd", "nesterov")
 ADAM = ("adam", "adamw")
 LONG_EPOCHS = 20
+FEWEST_EPOCHS, MOST_EPOCHS = 10, 40  # of a quick ResNet
+TRAINED_PIXELS = 650_000 * 32 * 32  # which take it about twenty minutes of one core
+LARGE_SIDE = 48  # pixels, from which the default network halves the images
 LOW_MOMENTUM = 0.6  # more drives the workers apart at the large rates of the quick networks and of a fine-tuning
 
 
 class ProvisionalName(str):
-    """Name a default network that the width of a table may still replace."""
+    """Name a default network that the width of a table or the size of images may still replace."""
 
 
 def choose_defaults(command: type[Config], flags: Mapping[str, Any]) -> dict[str, Any]:
@@ -87,14 +90,14 @@ def choose_defaults(command: type[Config], flags: Mapping[str, Any]) -> dict[str
     s.training = choose_training(s)
     for name in Training._fields:
         settle(name, lambda s, name=name: getattr(s.training, name))  # type: ignore[misc]
-    settle("keep_best", lambda s: s.epochs is None and "patience" not in flags and may_keep_best(s))
+    settle("keep_best", lambda s: "patience" not in flags and may_keep_best(s))
     settle("gamma", choose_gamma)
     settle("worker_weights", choose_worker_weights)
     settle("batches", lambda s: "proportional" if suits(s, "batches", *NEIGHBOURS, "local") else "equal")
     settle("batch_norm", lambda s: "shared" if suits(s, "batch_norm", *SERVERLESS, *SERVERS) else "local")
     settle("logit_adjustment", choose_logit_adjustment)
     settle("photo_augment", choose_photo_augmentation)
-    settle("min_shard", lambda s: None if s.data == "table" else Config.min_shard)  # None: see fit_to_table
+    settle("min_shard", lambda s: None if s.data == "table" else Config.min_shard)  # None: see fit_to_data
     return defaults
 
 
@@ -124,9 +127,11 @@ def choose_network(s: Settings) -> str:
         return "mlp" if s.stages > 1 else ProvisionalName("mlp_table")  # which cannot be split
     if network := data_facts.find_array_network(s):
         return (network_kinds.find_table_network(s.weights) if Path(s.weights or "").is_file() else None) or network
-    # cnn_quick has BatchNorm, which DP-SGD forbids, and which fails if an owner has only one class.
+    # The quick networks have BatchNorm, which DP-SGD forbids, and which fails if an owner has only one class.
     may_normalize = s.dp_noise is None and not s.owner_column and s.partition != "natural"
-    return "cnn_quick" if may_normalize and data_facts.has_photographs(s) else "cnn"
+    if not may_normalize or not data_facts.has_photographs(s):
+        return "cnn"
+    return "cnn_quick" if s.application else ProvisionalName("resnet_quick")  # an application trains many times
 
 
 def choose_partition(s: Settings) -> str | None:
@@ -207,7 +212,7 @@ def has_low_momentum(s: Settings) -> bool:
 class Training(NamedTuple):
     """Hold the rest of a training. A batch is that of one worker, and a warm-up counts rounds."""
 
-    epochs: float | None = 40  # None: see fit_to_table
+    epochs: float | None = 40  # None: see fit_to_data
     batch_size: int = 32
     lr: float = 0.05
     eps: float = 1e-8
@@ -251,8 +256,9 @@ def plan_for_network(s: Settings, usual: Training) -> Training:
             return usual._replace(batch_size=16, warmup_step=10)
         case "cnn_quick" | "squeezenet_bn":
             return speed_up(s, usual._replace(epochs=10, batch_size=16), wd=4e-4)
-        case "resnet_quick":
-            return speed_up(s, usual._replace(epochs=10, scheduler="linear"), wd=1e-3)
+        case "resnet_quick" | "resnet_quick_64":
+            epochs = FEWEST_EPOCHS if s.restarts or s.milestones else None  # these count epochs
+            return speed_up(s, usual._replace(epochs=epochs, scheduler="linear"), wd=1e-3)
         case "squeezenet" if is_whole and s.optimizer in ADAM:
             return usual._replace(batch_size=8, lr=0.002, warmup_step=40)
         case "squeezenet" if is_whole:
@@ -295,8 +301,8 @@ def keep_step_size(s: Settings, rate: float) -> float:
 
 
 def may_keep_best(s: Settings) -> bool:
-    """Return whether a training may end with an earlier round than its last."""
-    return MAY_RETURN.counts(s) and not s.application
+    """Return whether a training may end with an earlier round than its last: that of a table, at its default length."""
+    return s.data == "table" and s.epochs is None and MAY_RETURN.counts(s) and not s.application
 
 
 def choose_gamma(s: Any) -> float | None:
@@ -328,8 +334,7 @@ def choose_logit_adjustment(s: Settings) -> float:
 def choose_photo_augmentation(s: Settings) -> str | None:
     """Return the augmentation of photographs. Crops slow learning down, and pay only in a long training.
 
-    None stands for "shift_flip" with resnet_quick, for "flip" with the other quick networks and in a fine-tuning, and
-    for "crop_flip" otherwise."""
+    None leaves the choice to the network (augmentation.py)."""
     if not may_augment_photos(vars(s)) or s.is_fine_tuning:
         return None
     if s.model in RESNETS and s.epochs < LONG_EPOCHS:
@@ -337,12 +342,35 @@ def choose_photo_augmentation(s: Settings) -> str | None:
     return "crop_flip" if s.model in ("cnn_quick", "squeezenet_bn") and s.epochs >= LONG_EPOCHS else None
 
 
-# ---- what a table decides once it is read ----------------------------------------------------------------------------
+# ---- what the data decide once they are read -------------------------------------------------------------------------
 
 
-def needs_table_size(config: Config) -> bool:
-    """Return whether some setting waits for the size of a table."""
+def needs_data_size(config: Config) -> bool:
+    """Return whether some setting waits for the size of the data."""
     return config.epochs is None or config.min_shard is None or isinstance(config.model, ProvisionalName)
+
+
+def fit_to_data(config: C, rows: int, columns: int, shape: Sequence[int]) -> C:
+    """Return the configuration with the network and the length for so many training samples of this shape.
+
+    ``columns``: of a table."""
+    is_of_images = config.model in QUICK_RESNETS
+    config = fit_to_images(config, rows, *shape[-2:]) if is_of_images else fit_to_table(config, rows, columns)
+    if config.gamma is None:
+        config = dataclasses.replace(config, gamma=choose_gamma(config))
+    return config
+
+
+def fit_to_images(config: C, images: int, height: int, width: int = 1) -> C:
+    """Return the configuration of a quick ResNet with its kind, and with a length that takes a fixed time."""
+    if isinstance(config.model, ProvisionalName):
+        is_large = min(height, width) >= LARGE_SIDE
+        config = dataclasses.replace(config, model="resnet_quick_64" if is_large else "resnet_quick")
+    if config.epochs is not None:
+        return config
+    pixels = height * width / (4 if config.model == "resnet_quick_64" else 1)
+    epochs = round(TRAINED_PIXELS / (images * pixels))
+    return dataclasses.replace(config, epochs=min(max(epochs, FEWEST_EPOCHS), MOST_EPOCHS))
 
 
 def fit_to_table(config: C, rows: int, columns: int) -> C:
@@ -356,8 +384,6 @@ def fit_to_table(config: C, rows: int, columns: int) -> C:
             )
     if config.epochs is None:
         config = dataclasses.replace(config, epochs=choose_table_epochs(rows, config.num_workers, config.batch_size))
-    if config.gamma is None:
-        config = dataclasses.replace(config, gamma=choose_gamma(config))
     return config
 
 

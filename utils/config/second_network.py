@@ -7,13 +7,15 @@ from __future__ import annotations
 
 import inspect
 from collections.abc import Iterable, Mapping
+from types import SimpleNamespace as Settings
 from typing import Any
 
 from decentralized.utils.args import Config
+from decentralized.utils.config.data_facts import ask_data
 from decentralized.utils.config.defaults import choose_defaults, is_default
 from decentralized.utils.config.fields import check_value
 from decentralized.utils.config.from_record import recorded_fields
-from decentralized.utils.config.network_kinds import is_published
+from decentralized.utils.config.network_kinds import QUICK_RESNETS, is_published
 from decentralized.utils.errors import unknown_name
 from decentralized.utils.registry import NETWORKS, get_reader_name, is_of_user, load
 from decentralized.utils.user_code import format_options, parse_options
@@ -33,6 +35,8 @@ def choose_second_settings(config: Any) -> dict[str, Any]:
         return asked  # both stages read the same tokens, so such a network goes with the settings of stage 1
 
     following = [name for name in (*OF_A_NETWORK, "gamma") if is_default(first, name)]
+    if first.epochs == find_fitted_epochs(first, first.model):
+        following.append("epochs")
     if first.pretrained and has_published_weights(first.model) and not has_published_weights(config.model_B):
         following += OF_WEIGHTS
     flags = {name: value for name, value in vars(first).items() if name not in following}
@@ -43,12 +47,17 @@ def choose_second_settings(config: Any) -> dict[str, Any]:
     settings.pop("keep_best", None)  # as in stage 1, unless the length is given
     if "epochs" in asked:
         settings["keep_best"] = False
-    if settings.get("epochs", first.epochs) is None:  # the rows of a table have decided
-        settings["epochs"] = first.epochs
+    if settings.get("epochs", first.epochs) is None:  # the data decide, as the rows of a table have in stage 1
+        settings["epochs"] = find_fitted_epochs(first, config.model_B) or first.epochs
         settings.pop("gamma", None)
     if settings.get("epochs", first.epochs) != first.epochs:
         settings["restarts"] = ()
     return settings | {"weights": None, "config": None}
+
+
+def find_fitted_epochs(config: Config, model: str) -> float | None:
+    """Return the default length of a quick ResNet on the data of a run. Return None for other networks."""
+    return ask_data("epochs", Settings(**vars(config) | {"model": model})) if model in QUICK_RESNETS else None
 
 
 def divide_flags(flags: Mapping[str, Any], recorded: Mapping[str, Any]) -> Mapping[str, Any]:

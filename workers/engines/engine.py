@@ -32,6 +32,7 @@ from torch.func import functional_call
 
 from decentralized.networks.kernels import normalize_without_cudnn
 from decentralized.networks.randomness import drawn_by
+from decentralized.networks.winograd import use_winograd
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process import devices
 from decentralized.utils.registry import ENGINES
@@ -47,7 +48,6 @@ from decentralized.workers.engines.row_layout import (
 )
 from decentralized.workers.engines.shared_statistics import OfWorker, SharedStatistics
 from decentralized.workers.engines.step_batch import Batch
-from decentralized.workers.winograd import use_winograd
 
 R = TypeVar("R")
 
@@ -73,7 +73,7 @@ class Engine:
     ``autocast``: dtype of mixed precision (bfloat16) or None. ``vmap_chunk``: most workers of a chunk of 'vmap'.
     ``parts``: parts that a worker's batch is cut into, for threads that would idle (of 'threads' and 'loop').
     ``largest_pass``: a batch of more samples is computed in several passes, to save memory (None: never).
-    ``winograd``: whether convolutions are computed as :mod:`workers.winograd` does.
+    ``winograd``: whether convolutions are computed as :mod:`networks.winograd` does.
     """
 
     model: nn.Module

@@ -50,7 +50,8 @@ def test_the_recipe_follows_the_network_and_not_the_optimizer(flags, expected):
 
 
 @pytest.mark.parametrize("flags, augmentation", [
-    ("", "shift_flip"), ("--epochs 35", "shift_flip"), ("--augment flip", "flip"), ("--dataset_name svhn", "none"),
+    ("", "shift_flip"), ("--epochs 35", "shift_flip"), ("--augment flip", "flip"),
+    ("--dataset_name svhn", "shift_flip"),  # until the images show a direction
 ])  # fmt: skip
 def test_the_quick_resnet_shifts_photographs_at_any_length(flags, augmentation):
     assert describe(configure(f"--model resnet_quick {flags}"))[2] == augmentation
@@ -60,7 +61,7 @@ def test_the_quick_resnet_shifts_photographs_at_any_length(flags, augmentation):
     ("--model resnet18 --epochs 4 --batch_size 64", (64, "samples", "flip")),
     ("--model resnet18 --epochs 4 --augment crop", (16, "samples", "crop")),
     ("--model resnet18 --epochs 4 --augment auto", RECIPE),
-    ("--model resnet18 --epochs 4 --dataset_name svhn", (16, "samples", "none")),
+    ("--model resnet18 --epochs 4 --dataset_name mnist", (16, "samples", "none")),
     ("--model resnet18 --epochs 19", RECIPE),
     ("--model resnet18 --epochs 20", (16, "samples", "crop_flip")),
     ("--model cnn_quick", RECIPE),
@@ -81,6 +82,23 @@ def test_augmentation_follows_the_length(flags, expected):
 def test_another_network_in_stage_2_chooses_for_itself(flags, expected):
     config = configure(flags, PruningConfig)
     assert describe(dataclasses.replace(config, model=config.model_B, **config.changes_for_model_b)) == expected
+
+
+@pytest.mark.parametrize("flags, images, side, expected", [
+    ("", 65_931, 32, ("resnet_quick", 10, "shift_flip")),
+    ("", 45_000, 32, ("resnet_quick", 14, "shift_flip")),
+    ("", 10_800, 32, ("resnet_quick", 40, "shift_flip")),
+    ("", 27_000, 64, ("resnet_quick_64", 24, "crop_flip")),
+    ("", 3000, 224, ("resnet_quick_64", 18, "crop_flip")),
+    ("--epochs 3", 27_000, 64, ("resnet_quick_64", 3, "crop_flip")),
+    ("--model resnet_quick", 27_000, 64, ("resnet_quick", 10, "shift_flip")),
+    ("--model cnn_quick", 500, 64, ("cnn_quick", 10, "flip")),
+    ("--scheduler multistep --milestones 5", 500, 32, ("resnet_quick", 10, "shift_flip")),
+])  # fmt: skip
+def test_the_network_and_the_length_follow_the_images(flags, images, side, expected):
+    config = defaults.fit_to_data(configure(flags), images, 0, (3, side, side))
+    assert (config.model, config.epochs, describe(config)[2]) == expected
+    assert not config.keep_best and not defaults.needs_data_size(config)
 
 
 @pytest.fixture

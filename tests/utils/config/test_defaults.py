@@ -108,7 +108,7 @@ def files(tmp_path, monkeypatch):
 @pytest.mark.fast_cases(2)
 @pytest.mark.parametrize(("words", "expected"), [
     ("rows.csv --owner_column site", {"model": "mlp_table", "partition": "natural", "num_workers": 3}),
-    ("colour", {"model": "cnn_quick", "lr": 0.5}),
+    ("colour", {"model": "resnet_quick", "lr": 0.5, "epochs": 40, "keep_best": False}),
     ("rows.csv --owner_column site --num_workers 2", {"partition": None}),
     ("rows.csv --scheduler exponential", {"epochs": 150, "gamma": 0.96977}),
     ("wide.csv", {"model": "mlp_wide"}),
@@ -126,8 +126,8 @@ def test_restating_what_the_files_decide_changes_nothing(files, words, expected)
 
 @pytest.mark.parametrize(("words", "expected"), [
     ("", "cnn sgd 0.05 0.9 32 40"),
-    ("--dataset_name cifar10", "cnn_quick nesterov 0.5 0.6 16 10"),
-    ("--dataset_name cifar10 --protocol fedavg", "cnn_quick sgd 0.05 0.9 16 10"),
+    ("--dataset_name cifar10", "resnet_quick nesterov 0.5 0.6 32 None"),
+    ("--dataset_name cifar10 --protocol fedavg", "resnet_quick sgd 0.05 0.9 32 None"),
     ("--dataset_name cifar10 --model resnet18 --lr 0.1", "resnet18 sgd 0.1 0.9 16 40"),
     ("--model_A cnn_smooth_stem", "cnn_smooth_stem sgd 0.004 0.9 8 20"),
     ("--model squeezenet --lr 0.001", "squeezenet adamw 0.001 0.9 8 40"),

@@ -6,20 +6,19 @@ from unittest import mock
 import pytest
 import torch
 import torch.nn.functional as F
-from hypothesis import given, settings
-from hypothesis import strategies as st
+from hypothesis import given, settings, strategies as st
 from torch import nn
 
 import decentralized as dl
 from decentralized import main, main_pruned
 from decentralized.attribution.method import Options, score_samples
+from decentralized.networks import winograd
+from decentralized.networks.winograd import Winograd, use_winograd
 from decentralized.storage.upgrade import upgrade_record
 from decentralized.training.core.prepared_job import Execution
 from decentralized.training.setup.build import build
 from decentralized.utils.args import Config
 from decentralized.utils.config.parser import parse
-from decentralized.workers import winograd
-from decentralized.workers.winograd import Winograd, use_winograd
 from tests.runs import recorded
 
 QUICK = "--model cnn_quick --num_workers 2 --batch_size 64 --max_train 256 --threads 1 --quiet".split()
