@@ -36,6 +36,10 @@ FILES = {
     "svhn": "train_32x32.mat", "cifar10": "cifar10.npz", "cifar100": "cifar100.npz",
     "tinyimagenet": "tiny-imagenet-200",
 }  # fmt: skip
+# A reader that is registered by a name of the project counts as that of a published data set.
+READERS = {
+    name: f"decentralized.benchmarks.learning.four_data_sets:read_{name}" for name in ("svhn", "cifar10", "cifar100")
+}
 
 
 class Options(OwnOptions):
@@ -62,15 +66,9 @@ def main(options: Options) -> Report:
 
 def train(options: Options, name: str, run_name: str) -> dict[str, Any]:
     """Run main.py, and return what its row shows."""
-    path = Path(options.data, FILES[name])
-    readers = {"svhn": read_svhn, "cifar10": read_archive, "cifar100": read_archive}
     words = f"--dataset_name {name} --seed {options.seed} --threads 1 --overwrite {options.flags}".split()
-    words += ["--results_dir", options.results_dir, "--run_name", run_name]
-    with mock.patch.dict(DATASETS):
-        if name in readers:
-            DATASETS[name] = partial(read_from, readers[name], path)
-        else:
-            words += ["--dataset_path", str(path)]
+    words += ["--dataset_path", options.data, "--results_dir", options.results_dir, "--run_name", run_name]
+    with mock.patch.dict(DATASETS, READERS):
         start = time.process_time()
         if training_command.main(words):
             raise UsageError(f"the training on {name} has failed.")
@@ -83,16 +81,21 @@ def train(options: Options, name: str, run_name: str) -> dict[str, Any]:
     }  # fmt: skip
 
 
-def read_from(reader: Any, path: Path, _: Path, options: ReadOptions) -> Any:
-    """Read this file, whichever path the command has."""
-    return reader(path, options)
+def read_cifar10(folder: Path, options: ReadOptions) -> Arrays:
+    """Return CIFAR-10."""
+    return read_archive(folder / FILES["cifar10"], options)
 
 
-def read_svhn(path: Path, options: ReadOptions) -> Arrays:
-    """Return SVHN from its training file, and the test file beside it. They give the digit 0 the label 10."""
+def read_cifar100(folder: Path, options: ReadOptions) -> Arrays:
+    """Return CIFAR-100."""
+    return read_archive(folder / FILES["cifar100"], options)
+
+
+def read_svhn(folder: Path, options: ReadOptions) -> Arrays:
+    """Return SVHN. Its files give the digit 0 the label 10."""
     tensors = []
-    for file in (path, path.with_name("test_32x32.mat")):
-        arrays = loadmat(file)
+    for part in ("train", "test"):
+        arrays = loadmat(folder / f"{part}_32x32.mat")
         tensors.append(torch.from_numpy(arrays["X"]).permute(3, 2, 0, 1).contiguous())
         tensors.append(torch.from_numpy(arrays["y"][:, 0]).long() % 10)
     images, labels, test_images, test_labels = tensors
