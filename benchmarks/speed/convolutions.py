@@ -2,7 +2,7 @@
 
     python -m benchmarks.speed.convolutions                     it needs pip install ".[pretrained]"
     python -m benchmarks.speed.convolutions --threads 2         plain PyTorch then has two threads in each operator
-    python -m benchmarks.speed.convolutions --no-onednn         as a build without oneDNN
+    python -m benchmarks.speed.convolutions --without_onednn    as a build without oneDNN
 
 A round is the steps of eight workers and their averaging, with all remedies for skew. The plain side makes eight steps
 of one model on batches that lie ready, in channels_last. All sides take turns, and a figure is the median of the turns.
@@ -53,7 +53,7 @@ Work = Callable[[], object]
 class Options(OwnOptions):
     cases: tuple[str, ...] = option(tuple(CASES), "what to time", names=CASES)
     threads: int = option(1, "threads of each side", POSITIVE)
-    onednn: bool = option(True, "let PyTorch use oneDNN")
+    without_onednn: bool = option(False, "switch oneDNN off")
     turns: int = option(5, "how often each side is timed", POSITIVE)
 
 
@@ -61,7 +61,7 @@ class Options(OwnOptions):
 def main(options: Options) -> Report:
     """Print the speed of each case as a multiple of plain PyTorch's."""
     images = write_images(options.folder)
-    torch.backends.mkldnn.enabled = options.onednn  # type: ignore[assignment]
+    torch.backends.mkldnn.enabled = not options.without_onednn  # type: ignore[assignment]
     clock = time.process_time if options.threads == 1 else time.perf_counter
     yield Table(["case", "plain PyTorch, seconds", "speed with --no-winograd", "speed with --winograd"])
     for name in options.cases:
