@@ -23,6 +23,7 @@ import numpy as np
 import torch
 from scipy import sparse
 from torch import Tensor, nn
+from torch.nn.grad import conv2d_input, conv2d_weight
 
 # Where the polynomials are evaluated. Symmetric points make the transforms sparse, and these round the least.
 POINTS = {2: (0, 1, -1), 4: (0, 2 / 3, -2 / 3, 3 / 2, -3 / 2)}
@@ -35,7 +36,9 @@ class BlockDiagonal:
 
     def __init__(self, block: sparse.csr_array, blocks: int, dtype: torch.dtype):
         whole = sparse.kron(sparse.eye_array(blocks), block, format="csr")
-        self.rows, self.columns, self.entries = *block.shape, block.nnz
+        self.rows: int = block.shape[0]
+        self.columns: int = block.shape[1]
+        self.entries: int = block.nnz
         self.starts = torch.tensor(whole.indptr, dtype=torch.int32, device="cpu")
         self.places = torch.tensor(whole.indices, dtype=torch.int32, device="cpu")
         self.values = torch.tensor(whole.data, dtype=dtype, device="cpu")
@@ -184,8 +187,8 @@ class Winograd(torch.autograd.Function):
             return None, None, None
         images, filters = ctx.saved_tensors
         if torch.is_grad_enabled():  # a second derivative follows, which PyTorch's own gradients have
-            of_images = nn.grad.conv2d_input(images.shape, filters, gradient, padding=1)
-            return of_images, nn.grad.conv2d_weight(images, filters.shape, gradient, padding=1), None
+            of_images = conv2d_input(images.shape, filters, gradient, padding=1)
+            return of_images, conv2d_weight(images, filters.shape, gradient, padding=1), None
         return *differentiate(gradient, images.detach(), filters.detach(), ctx.plan, ctx.needs_input_grad[:2]), None
 
     @staticmethod
@@ -202,8 +205,13 @@ def choose_tile(B: int, C: int, K: int, H: int, W: int) -> int | None:
     tiles = math.ceil(H / 4) * math.ceil(W / 4)
     if width < 20 or tiles > MOST_TILES:
         return None
+    if width < 64:
+        fewest_tiles = 64  # of a batch; with fewer, the calls cost more than they save
+    elif width <= 128:
+        fewest_tiles = 32
+    else:
+        fewest_tiles = 128  # transforming these filters costs as much as many tiles do
     is_filled = H * W >= 0.75 * 16 * tiles
-    fewest_tiles = 64 if width < 64 else 32 if width <= 128 else 128  # narrow layers pay for calls, wide for filters
     if is_filled and B * tiles >= fewest_tiles:
         return 4
     return 2 if width >= 64 and B * H * W >= 128 else None

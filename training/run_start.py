@@ -41,6 +41,7 @@ from decentralized.utils.wording import count_noun, spell_list
 
 LONGEST_TEXT = 200  # letters of each sample that a run records
 PRODUCTS_AN_HOUR = 8e13  # multiplications by a CPU core that trains a ResNet (docs/manual/networks.md)
+WINOGRAD_FACTOR = 0.55  # of that time
 CALLS_AN_HOUR = 3e6  # steps of one worker, or of several that are batched
 QUICK_PRODUCTS = 10**7  # of a sample: cnn_quick would be no faster than a network with fewer
 
@@ -142,7 +143,8 @@ def estimate_hours(job: Job, rounds: int) -> float:
     products = 3 * epochs * int(job.whole_N.sum()) * job.sample_products  # a step costs three forward passes
     threads = min(job.execution.threads, config.num_workers)
     calls = epochs * job.steps_per_epoch * len(job.engine.chunks(range(config.num_workers)))
-    return max(estimate_time_factor(job) * products / threads / PRODUCTS_AN_HOUR, calls / CALLS_AN_HOUR)
+    factor = WINOGRAD_FACTOR if job.execution.winograd else estimate_time_factor(job)
+    return max(factor * products / threads / PRODUCTS_AN_HOUR, calls / CALLS_AN_HOUR)
 
 
 def describe_slow_training(job: Job, rounds: int) -> str | None:

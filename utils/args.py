@@ -75,8 +75,8 @@ class SampleFlags:
         choices=("auto", "none", "crop", "flip", "shift", "crop_flip", "shift_flip", "noise", "mask"),
     )
     photo_augment: str | None = flag(
-        None, help="what --augment auto means for colour photographs. A run keeps its choice (default: 'shift_flip' "
-        "for resnet_quick; 'flip' for fine-tuning, and below 20 epochs for cnn_quick, "
+        None, help="what --augment auto means for colour photographs. A run keeps its choice (default: shifts "
+        "and flips for resnet_quick; 'flip' for fine-tuning, and below 20 epochs for cnn_quick, "
         "squeezenet_bn and ResNets; otherwise 'crop_flip')",
         choices=("none", "flip", "crop_flip", "shift_flip"),
         when=When(lambda c: may_augment_photos(vars(c)), "it applies where --augment auto augments photographs"),
