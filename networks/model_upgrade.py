@@ -34,8 +34,8 @@ def parse_metadata(header: Mapping[str, str]) -> Metadata:
 def upgrade_model(path: Path, stored: Metadata) -> Metadata:
     """Return the metadata with which today's code builds and feeds the model as its own version did."""
     file_format = int(stored.get("format", 1))
-    if file_format <= 19 and stored["model"] in UNSCALED_NETWORKS:
-        stored = stored | {"sizes": stored.get("sizes", {}) | {"head_scale": 1.0}}
+    if file_format <= 19:
+        stored = add_head_scale(stored)
     if file_format > LAST_IMPLICIT:
         return stored
     metadata = dict(stored)
@@ -48,6 +48,13 @@ def upgrade_model(path: Path, stored: Metadata) -> Metadata:
     if reading := upgrade_reading(metadata.get("reading", {})) | find_image_size(path, metadata):
         metadata["reading"] = reading
     return metadata
+
+
+def add_head_scale(stored: Metadata) -> Metadata:
+    """Return the metadata of a quick network with the scale that its head has, if they record none."""
+    if stored.get("model") not in UNSCALED_NETWORKS:
+        return stored
+    return stored | {"sizes": {"head_scale": 1.0} | stored.get("sizes", {})}
 
 
 def list_implied_sizes(path: Path, metadata: Metadata, network_format: int) -> dict[str, Any]:

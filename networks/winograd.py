@@ -217,18 +217,16 @@ def choose_tile(B: int, C: int, K: int, H: int, W: int) -> int | None:
     return 2 if width >= 64 and B * H * W >= 128 else None
 
 
-class WinogradConv2d(nn.Conv2d):
-    """Compute a layer by Winograd's convolution where that is faster."""
-
-    def _conv_forward(self, input: Tensor, weight: Tensor, bias: Tensor | None) -> Tensor:
-        m = None
-        if is_suitable(input):
-            B, C, H, W = input.shape
-            m = choose_tile(B, C, len(weight), H, W)
-        if m is None:
-            return super()._conv_forward(input, weight, bias)
-        outputs_BKHW: Tensor = Winograd.apply(input, weight, m)
-        return outputs_BKHW if bias is None else outputs_BKHW.add_(bias[:, None, None])
+def compute_layer(images: Tensor, filters: Tensor, bias: Tensor | None) -> Tensor:
+    """Return the outputs of a suitable layer, by Winograd's convolution where that is faster."""
+    m = None
+    if is_suitable(images):
+        B, C, H, W = images.shape
+        m = choose_tile(B, C, len(filters), H, W)
+    if m is None:
+        return nn.functional.conv2d(images, filters, bias, padding=1)
+    outputs_BKHW: Tensor = Winograd.apply(images, filters, m)
+    return outputs_BKHW if bias is None else outputs_BKHW.add_(bias[:, None, None])
 
 
 def is_suitable(images: Tensor) -> bool:
@@ -254,7 +252,7 @@ def list_suitable_layers(model: nn.Module) -> list[nn.Conv2d]:
 def use_winograd(model: nn.Module) -> nn.Module:
     """Let a network compute by Winograd's convolution, in place. Call it only on a copy that no user gets."""
     for layer in list_suitable_layers(model):
-        layer.__class__ = WinogradConv2d
+        vars(layer)["_conv_forward"] = compute_layer  # its class stays, since a user's code may ask for that
     return model
 
 

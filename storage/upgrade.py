@@ -14,6 +14,7 @@ from typing import Any
 
 from decentralized.storage.checked_json import read_json
 from decentralized.storage.formats import FORMAT
+from decentralized.utils.registry import get_reader_name
 
 Json = dict[str, Any]
 UNSCALED_NETWORKS = ("cnn_quick", "squeezenet_bn", "resnet_quick")  # up to format 19, their heads had the scale 1
@@ -73,7 +74,7 @@ def upgrade_settings(stored: Mapping[str, Any], run_format: int) -> Json:
         settings.setdefault("separate_tests", False)  # the run keeps its split
     if stored.get("dataset_name") == "svhn":
         settings["photo_augment"] = "none"
-    if (settings.get("model"), stored.get("dataset_name")) == ("resnet_quick", "imagefolder"):
+    if settings.get("model") == "resnet_quick" and get_reader_name(stored.get("dataset_name")) == "imagefolder":
         settings["photo_augment"] = stored.get("photo_augment") or "shift_flip"  # which crops images with a direction
     settings.setdefault("winograd", False)
     if settings.get("model") in UNSCALED_NETWORKS or settings.get("model_B") in UNSCALED_NETWORKS:

@@ -222,7 +222,11 @@ class ModelFlags:
     )
     head_scale: float | None = flag(
         None, help="enlarge the inputs of the last layer by this factor, so that it learns faster (default: the square "
-        "root of a tenth of the classes, but at least 1)", check=POSITIVE, when=only("model", *QUICK_NETWORKS),
+        "root of a tenth of the classes, but at least 1)", check=POSITIVE,
+        when=When(
+            lambda c: c.model in QUICK_NETWORKS or getattr(c, "model_B", None) in QUICK_NETWORKS,
+            f"it needs one of the networks {', '.join(QUICK_NETWORKS)}",
+        ),
     )
     init: str = flag(
         "common", help="initial parameters. With 'common', all workers start from the same parameters. With "

@@ -50,6 +50,7 @@ RECOGNITION = {  # (path, column with texts) -> a name of DATASETS: what --datas
     "arrays": "decentralized.api.inputs.array_file:find_usual_network",  # (path) -> the network for a .npz file
     "colours": "decentralized.training.core.data_split:has_colour_images",  # (config)
     "epochs": "decentralized.training.core.data_split:count_default_epochs",  # (config)
+    "start": "decentralized.training.core.start_model:name_network_of_weights",  # (config)
     "owners": "decentralized.training.core.data_split:count_owners",  # (config)
     "columns": "decentralized.data.columns.column_file:find_flags",  # (path) -> the flags that --columns stands for
     "data": "decentralized.data.recognition:recognize",

@@ -113,6 +113,7 @@ def test_the_images_of_a_published_data_set_decide_and_not_its_name(monkeypatch,
         assert build(config).samples.augmentation == expected
 
 
-def test_an_older_run_keeps_its_crops():
-    settings = upgrade_settings({"model": "resnet_quick", "dataset_name": "imagefolder", "augment": "auto"}, 19)
+@pytest.mark.parametrize("name", ["imagefolder", "imagefolder-74cd4a"])
+def test_an_older_run_keeps_its_crops(name):
+    settings = upgrade_settings({"model": "resnet_quick", "dataset_name": name, "augment": "auto"}, 19)
     assert [resolve_augmentation(settings, True, directed) for directed in (True, False)] == ["crop", "shift_flip"]

@@ -7,10 +7,15 @@ import pytest
 import torch
 
 from decentralized import main
+from decentralized.data.tasks.classification import Classification
 from decentralized.networks import features, load_model
 from decentralized.networks.model_upgrade import upgrade_model
 from decentralized.storage.upgrade import upgrade_settings
+from decentralized.training.core.meaning import Meaning, decode_meaning
+from decentralized.training.setup.build import build
+from decentralized.utils.args import Config
 from decentralized.utils.config.network_kinds import QUICK_NETWORKS
+from decentralized.utils.config.parser import parse
 
 SHAPE = (3, 16, 16)
 IMAGES = torch.randn(4, *SHAPE, generator=torch.Generator().manual_seed(0))
@@ -44,3 +49,13 @@ def test_a_run_keeps_its_scale_in_its_model_and_when_it_goes_on(tmp_path):
     stage = tmp_path / "run" / "stage1"
     assert json.loads((stage / "config.json").read_text())["config"]["head_scale"] == 1
     assert load_model(stage / "model.safetensors")[-2].deviation == 0.1
+
+    further = ["--dataset_path", str(tmp_path / "images.npz"), "--weights", str(stage / "model.safetensors")]
+    job = build(parse(Config, [*further, "--quiet"], ""))
+    assert job.config.model == "cnn_quick" and job.model[-2].deviation == 0.1
+
+
+@pytest.mark.parametrize(("sizes", "scale"), [({}, 1), ({"sizes": {"head_scale": None}}, None)])
+def test_the_state_dict_of_an_older_model_says_its_scale(sizes, scale):
+    meaning = Meaning(SHAPE, torch.zeros(3), torch.ones(3), Classification("ab"), {}, {"model": "cnn_quick", **sizes})
+    assert decode_meaning(meaning.mean_C, meaning.std_C, meaning.encode()).blueprint["sizes"] == {"head_scale": scale}

@@ -83,7 +83,7 @@ def test_a_layer_with_a_bias_and_a_relu_in_place_is_served(calls, padding):
     expected = differentiate()
     use_winograd(network)
     assert max(map(distance, differentiate(), expected)) < 1e-5
-    assert calls.call_count == 1
+    assert calls.call_count == 1 and type(network[0]) is nn.Conv2d
 
 
 class Standardized(nn.Conv2d):
@@ -96,8 +96,7 @@ class Standardized(nn.Conv2d):
 )
 def test_other_layers_are_left_alone(options):
     layer = (nn.Conv2d if options else Standardized)(4, 4, 3, **{"padding": 1} | options)
-    kind = type(layer)
-    assert type(use_winograd(layer)) is kind
+    assert "_conv_forward" not in vars(use_winograd(layer))
 
 
 def test_it_does_not_act_where_it_would_be_slower_or_change_the_layout(calls):
@@ -178,4 +177,4 @@ def test_a_user_gets_an_ordinary_network(calls, tmp_path):
     network = nn.Sequential(*convolutions, nn.Flatten(), nn.Linear(192, 10))
     run = dl.train(model=network, workers=2, epochs=1, max_train=128, winograd=True, results_dir=tmp_path, quiet=True)
     assert calls.call_count > 0
-    assert {type(layer) for layer in (*run.model.modules(), *network) if isinstance(layer, nn.Conv2d)} == {nn.Conv2d}
+    assert not [layer for layer in (*run.model.modules(), *network) if "_conv_forward" in vars(layer)]

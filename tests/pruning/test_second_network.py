@@ -58,3 +58,9 @@ def test_a_small_network_chooses_for_a_pretrained_one(tmp_path, publish, capsys)
     assert main_pruned.main(replay) == 0 and "have changed" not in capsys.readouterr().err
     assert "lr" not in parse(PruningConfig, [*replay, "--lr", "0.3"], "").changes_for_model_b
     assert parse(PruningConfig, [*replay, "--model_B", "resnet50"], "").changes_for_model_b["pretrained"]
+
+
+def test_a_decay_follows_the_length_that_the_data_give_the_second_network():
+    config = parse(PruningConfig, "--model cnn_quick --model_B resnet_quick --scheduler exponential".split(), "")
+    settings = config.changes_for_model_b
+    assert settings["epochs"] == 40 and settings["gamma"] ** 40 == pytest.approx(0.01, rel=0.01)

@@ -19,6 +19,7 @@ from torch import Tensor
 from decentralized.data.core.kinds import SampleKind, describe_samples
 from decentralized.data.tasks.task import Task, task_of
 from decentralized.networks.model_files import select_blueprint
+from decentralized.networks.model_upgrade import add_head_scale
 from decentralized.utils.files import parse_json
 
 IN_STATE = ("mean", "std", "_extra_state")  # the keys of a state_dict that are not those of the network
@@ -76,6 +77,6 @@ def decode_meaning(mean: Tensor, std: Tensor, encoded: Tensor) -> Meaning | None
         return None
     try:
         scaling = {"mean": mean.flatten().tolist(), "std": std.flatten().tolist()}
-        return read_meaning(parse_json(found[:-4].decode()) | scaling)
+        return read_meaning(add_head_scale(parse_json(found[:-4].decode()) | scaling))
     except (TypeError, ValueError):
         return None

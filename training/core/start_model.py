@@ -288,3 +288,9 @@ def read_numbers(names: Sequence[str]) -> list[int]:
     """Return the numbers that stand for the names of classes; none unless all are such."""
     found = [NUMBERED.fullmatch(name) for name in names]
     return [int(one[1]) for one in found if one] if all(found) else []
+
+
+def name_network_of_weights(config: Config) -> str | None:
+    """Return the network of the run that has written ``--weights``, if the file says so."""
+    meaning = find_meaning_of_weights(config)
+    return None if meaning is None else meaning.blueprint.get("model")

@@ -12,6 +12,7 @@ from decentralized.networks.frozen_parts import list_fixed_layers
 from decentralized.training.core.start_model import find_meaning_of_weights, find_start, warn_unmatched
 from decentralized.utils.args import Config
 from decentralized.utils.config.conditions import list_takers, select_taken
+from decentralized.utils.config.network_kinds import QUICK_NETWORKS
 from decentralized.utils.registry import NETWORKS, knows
 from decentralized.utils.user_code import is_own, parse_options, short
 
@@ -97,6 +98,8 @@ def describe_blueprint(
     blueprint = {key: value for key, value in plan.items() if value and key not in ("shares_frozen", "head", "frozen")}
     if tuple(plan.get("built_for", ())) == shape or has_longer_texts(plan, shape):
         del blueprint["built_for"]
+    if plan["model"] in QUICK_NETWORKS:  # a state_dict has no format, and that of an older version lacks this entry
+        blueprint["sizes"] = {"head_scale": None} | blueprint.get("sizes", {})
     if plan["model"].startswith("hf:") and (description := describe_network(model)) is not None:
         blueprint["hub"] = description
     if config.smooth_layers:

@@ -131,6 +131,8 @@ def choose_network(s: Settings) -> str:
     may_normalize = s.dp_noise is None and not s.owner_column and s.partition != "natural"
     if not may_normalize or not data_facts.has_photographs(s):
         return "cnn"
+    if s.weights and (network := data_facts.ask_data("start", s)) in QUICK_NETWORKS:
+        return str(network)
     return "cnn_quick" if s.application else ProvisionalName("resnet_quick")  # an application trains many times
 
 

@@ -12,7 +12,7 @@ from typing import Any
 
 from decentralized.utils.args import Config
 from decentralized.utils.config.data_facts import ask_data
-from decentralized.utils.config.defaults import choose_defaults, is_default
+from decentralized.utils.config.defaults import choose_defaults, choose_gamma, is_default
 from decentralized.utils.config.fields import check_value
 from decentralized.utils.config.from_record import recorded_fields
 from decentralized.utils.config.network_kinds import QUICK_RESNETS, is_published
@@ -49,7 +49,8 @@ def choose_second_settings(config: Any) -> dict[str, Any]:
         settings["keep_best"] = False
     if settings.get("epochs", first.epochs) is None:  # the data decide, as the rows of a table have in stage 1
         settings["epochs"] = find_fitted_epochs(first, config.model_B) or first.epochs
-        settings.pop("gamma", None)
+        if settings.get("gamma", first.gamma) is None:
+            settings["gamma"] = choose_gamma(Settings(**vars(first) | settings | {"restarts": ()}))
     if settings.get("epochs", first.epochs) != first.epochs:
         settings["restarts"] = ()
     return settings | {"weights": None, "config": None}
