@@ -246,6 +246,8 @@ def is_already_trained(config: PruningConfig, run_dir: Path, pruning: dict[str, 
     if not stored_run.is_continued(config, run_dir):
         return False
     record = stored_run.read_run_record(run_dir)
+    if is_older(record):
+        config = stored_run.use_stored_choices(config, record["config"])
     if is_older(record) and stored_run.list_other_settings(config, record):  # such as the form of its list of samples
         raise UsageError(f"an older version has pruned {run_dir} with other settings: replace it with --overwrite.")
     stored_run.compare_settings(config, run_dir, record)  # epochs too: a finished stage 2 gets no more

@@ -189,17 +189,20 @@ def use_stored_length(config: C, record: dict[str, Any]) -> C:
     hints = read_type_hints(kind).items()  # type: ignore[arg-type]
     floats = [name for name, hint in hints if float in (hint, *typing.get_args(hint)) and name in record]
     equal = {k: record[k] for k in floats if type(record[k]) in (int, float) and record[k] == getattr(config, k)}
-    config = dataclasses.replace(
-        config, **equal, photo_augment=record.get("photo_augment"), keep_best=bool(record.get("keep_best"))
-    )
+    config = dataclasses.replace(use_stored_choices(config, record), **equal, keep_best=bool(record.get("keep_best")))
     if record.get("separate_tests") is False:  # an older run keeps its split
         config = dataclasses.replace(config, separate_tests=False)
-    if record.get("head_scale") == 1 and config.head_scale is None:  # and its network
-        config = dataclasses.replace(config, head_scale=record["head_scale"])
     restarts = tuple(record.get("restarts", ()))
     if config.restarts not in ((), restarts) or record["epochs"] > config.epochs:
         return config
     return dataclasses.replace(config, epochs=record["epochs"], restarts=restarts)
+
+
+def use_stored_choices(config: C, record: dict[str, Any]) -> C:
+    """Return the configuration with the augmentation of a stored run, and with the unscaled head of an older one."""
+    if record.get("head_scale") == 1 and config.head_scale is None:
+        config = dataclasses.replace(config, head_scale=record["head_scale"])
+    return dataclasses.replace(config, photo_augment=record.get("photo_augment"))
 
 
 def list_other_settings(config: Config, record: dict[str, Any]) -> list[str]:
