@@ -85,12 +85,14 @@ def test_a_graph_learns_soft_labels_as_the_cpu_does(tmp_path):
 def test_the_way_of_devices_leads_to_the_same_place(name):
     """Rows with gaps, one product instead of neighbour by neighbour, larger pieces: on the CPU, in float64."""
     settings = TRAININGS[name] | dict(dtype="float64")
+    if settings.get("byzantine"):
+        settings["byzantine"] = "1:sign_flip"  # noise is drawn for each place of a row, and so depends on the gaps
     job = a_job("cpu", **settings)
     expected = trained(job)
     with mock.patch("decentralized.utils.process.devices.is_accelerator", return_value=True):
         padded = a_job("cpu", **settings)
         result = trained(padded)
-    assert padded.engine.layout.D % 32 == 0 or settings["model"] == "normed"  # made by hand
+    assert padded.engine.layout.D % 32 == 0
     for part in ("rows", "momentum", "consensus"):
         result[part] = padded.engine.layout.canonical(result[part])
         expected[part] = job.engine.layout.canonical(expected[part])

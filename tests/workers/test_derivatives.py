@@ -44,6 +44,7 @@ FOR_PICTURES = [n for n in NETWORKS if n not in SLOW and not n.startswith(("lstm
 FOR_PICTURES.remove("cnn_quick")  # it has a LayerNorm, and so falls back to the double backward
 FOR_PICTURES.remove("squeezenet_bn")  # likewise
 SLOW.remove("resnet_quick")  # likewise
+SLOW.remove("resnet_quick_64")
 
 
 @pytest.mark.slow

@@ -98,6 +98,7 @@ class PipelineFleet(distributed.ShardedFleet):
         self._blocks_of: dict[int, tuple[nn.Module, list[nn.Parameter]]] = {}
         for s in self._own:
             blocks = set_mode(without_counters(copy.deepcopy(stages[s].module)), train=True).to(self.dtype)
+            self.engine.speed_up(blocks)
             self._blocks_of[s] = blocks, attach(blocks, stages[s], self.rows_RD[0])
             entering = torch.empty(self._size, *stages[s].shape, dtype=self.dtype, requires_grad=s > 0)
             with torch.no_grad():

@@ -212,7 +212,7 @@ class StagedFleet(Fleet):
         places = {entry.offset: i for i, entry in enumerate(self.layout.parameters)}
         self._leaves_of = [[places[entry.offset] for entry in stage.parameters] for stage in stages]
         # Parameters are handed in at every call, by threads side by side: each has copies of its own.
-        self._templates = [shell(stage.module, train=True) for stage in stages]
+        self._templates = [self.engine.speed_up(shell(stage.module, train=True)) for stage in stages]
         self._constants = [place_constants(constants_of(stage.module), self.rows_RD) for stage in stages]
         self._local = threading.local()
 
