@@ -199,14 +199,15 @@ class Winograd(torch.autograd.Function):
         return reduce(torch.add, terms)
 
 
-def choose_tile(B: int, C: int, K: int, H: int, W: int) -> int | None:
+def choose_tile(B: int, C: int, K: int, H: int, W: int, is_trained: bool) -> int | None:
     """Return the m of the fastest F(m) for a layer, or None if the direct convolution is about as fast."""
     width = C * K / (C + K)  # the products grow with C K, but the transforms of the images with C + K
     tiles = math.ceil(H / 4) * math.ceil(W / 4)
-    if width < 20 or tiles > MOST_TILES:
+    narrowest = 20 if is_trained else 32  # a narrow layer gains only in the backward pass
+    if width < narrowest or tiles > MOST_TILES:
         return None
     if width < 64:
-        fewest_tiles = 64  # of a batch; with fewer, the calls cost more than they save
+        fewest_tiles = 64 if is_trained else 256  # of a batch; with fewer, the calls cost more than they save
     elif width <= 128:
         fewest_tiles = 32
     else:
@@ -222,7 +223,7 @@ def compute_layer(images: Tensor, filters: Tensor, bias: Tensor | None) -> Tenso
     m = None
     if is_suitable(images):
         B, C, H, W = images.shape
-        m = choose_tile(B, C, len(filters), H, W)
+        m = choose_tile(B, C, len(filters), H, W, is_trained=torch.is_grad_enabled() and filters.requires_grad)
     if m is None:
         return nn.functional.conv2d(images, filters, bias, padding=1)
     outputs_BKHW: Tensor = Winograd.apply(images, filters, m)

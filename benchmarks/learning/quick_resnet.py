@@ -10,15 +10,12 @@ Trainings can run side by side. A time is the processor time of main.py on one t
 from __future__ import annotations
 
 import time
-from collections.abc import Iterator
-from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
 from statistics import fmean
-from unittest import mock
 
 from decentralized import main as training_command
-from decentralized.benchmarks.cifar_arrays import VAL_FRACTION, register_archives, register_images
+from decentralized.benchmarks.cifar_arrays import VAL_FRACTION, register_archives
 from decentralized.benchmarks.harness import OwnOptions, Report, benchmark, option
 from decentralized.benchmarks.learning.cifar_training import Training, load_training
 from decentralized.benchmarks.learning.from_random_weights import train_one_model
@@ -30,10 +27,9 @@ from decentralized.storage.run_files import read_result
 from decentralized.utils.args import Config
 from decentralized.utils.config.parser import parse
 from decentralized.utils.errors import UsageError
-from decentralized.utils.registry import DATASETS
 
 SEEDS = (101, 102, 103)  # which have chosen nothing
-BESIDE_CNN = {"ring": "", "skewed": "--alpha 0.1", "all": "--mode all", "cifar100": ""}
+BESIDE_CNN = {"ring": "", "skewed": "--alpha 0.1", "all": "--mode all"}
 FLIPPING = "--model resnet_quick --epochs 10 --augment flip"  # as cnn_quick does by default
 TRAININGS = {
     **{f"default{seed}": f"--model resnet_quick --epochs 10 --seed {seed}" for seed in SEEDS},
@@ -42,7 +38,6 @@ TRAININGS = {
     **{name: f"{FLIPPING} {flags} --seed {SEEDS[0]}" for name, flags in BESIDE_CNN.items()},
     **{f"cnn_{name}": f"--model cnn_quick {flags} --seed {SEEDS[0]}" for name, flags in BESIDE_CNN.items()},
 }
-CIFAR100_IMAGES, CIFAR100_TESTS = 11_500, 2000
 
 START = {
     "optimizer": "nesterov", "lr": 0.5, "momentum": 0.6, "wd": 0.001, "batch_size": 32, "scheduler": "cosine",
@@ -60,7 +55,7 @@ CHOOSING_IMAGES, CHOOSING_EPOCHS, VALIDATION_IMAGES = 20_000, 4, 5000
 
 
 class Options(OwnOptions):
-    cifar: str = option("", "folder with cifar10.npz and cifar100.npz (benchmarks/cifar_arrays.py)")
+    cifar: str = option("", "folder with cifar10.npz (benchmarks/cifar_arrays.py)")
     trainings: tuple[str, ...] = option(tuple(TRAININGS), "what to measure", names=TRAININGS)
     choose: bool = option(False, "compare the candidates for the defaults instead")
     amp: bool = option(False, "train in bfloat16")
@@ -104,8 +99,9 @@ def measure_training(options: Options, name: str, run_name: str) -> tuple[float,
     words += ["--results_dir", options.results_dir, "--run_name", run_name]
     if options.amp:
         words.append("--amp")
-    with offer_images(options.cifar, is_cifar100=name.endswith("cifar100")) as data_flags:
-        words += data_flags
+    words += ["--dataset_name", "cifar10", "--val_fraction", str(VAL_FRACTION)]
+    words += ["--dataset_path", str(Path(options.cifar, "cifar10.npz"))]
+    with register_archives():
         start = time.process_time()
         if name == "central":
             return train_one_model(parse(Config, words, "")), time.process_time() - start
@@ -114,20 +110,6 @@ def measure_training(options: Options, name: str, run_name: str) -> tuple[float,
         seconds = time.process_time() - start
     stage1 = RunFolder(Path(options.results_dir, run_name)).stage1
     return read_result(stage1.path)["test_accuracy"], seconds
-
-
-@contextmanager
-def offer_images(cifar: str, is_cifar100: bool) -> Iterator[list[str]]:
-    """Yield the flags that read the images under the name of the published data set."""
-    if not is_cifar100:
-        with register_archives():
-            archive = str(Path(cifar, "cifar10.npz"))
-            yield ["--dataset_name", "cifar10", "--val_fraction", str(VAL_FRACTION), "--dataset_path", archive]
-        return
-    with mock.patch.dict(DATASETS):
-        register_images(cifar, "cifar100_clean", range(CIFAR100_IMAGES), range(CIFAR100_TESTS))
-        DATASETS["cifar100"] = DATASETS["cifar100_clean"]
-        yield ["--dataset_name", "cifar100", "--dataset_path", cifar]
 
 
 if __name__ == "__main__":

@@ -103,6 +103,7 @@ def test_it_does_not_act_where_it_would_be_slower_or_change_the_layout(calls):
     layer, images = use_winograd(nn.Conv2d(64, 64, 3, padding=1)), draw(16, 64, 8, 8)
     layer(images[:1])
     layer(images.contiguous())
+    torch.no_grad()(layer)(images)
     torch.vmap(layer)(images[None])
     with torch.autocast("cpu"):
         layer(images[:2].repeat(1, 1, 4, 4).contiguous(memory_format=torch.channels_last))
