@@ -210,7 +210,7 @@ def test_the_quick_comparison_loses_no_neighbour(monkeypatch):
     sketches = near_copies._sketch_images([images], torch.arange(len(images)), ignored)
     search = partial(near_copies._find_neighbours, sketches, 2 * near_copies.NEAR * near_copies.LENGTH**2, ignored)
     distances, neighbours = search()
-    monkeypatch.setattr(near_copies, "_project", lambda values: values[:, :1] * 0)  # the filter then passes all sketches
+    monkeypatch.setattr(near_copies, "_project", lambda values: values[:, :1] * 0)  # no sketch is filtered out
     assert all((one == other).all() for one, other in zip((distances, neighbours), search(), strict=True))
     assert 100 < (neighbours[:300, 0] == np.arange(300, 600)).sum() < 300
 
