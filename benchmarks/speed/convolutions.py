@@ -34,10 +34,12 @@ from decentralized.utils.config.parser import parse
 from decentralized.workers.derivatives import Derivatives
 
 TUNED = "--model timm:resnet18.a1_in1k --pretrained"
+NO_REMEDIES = "--batches equal --batch_norm local --logit_adjustment 0"
 CASES = {
     "resnet18": ("round", "--model resnet18"),
     "resnet50": ("round", "--model resnet50"),
     "resnet_quick": ("round", "--model resnet_quick"),
+    "resnet_quick_without_remedies": ("round", f"--model resnet_quick {NO_REMEDIES}"),
     "cnn_quick": ("round", "--model cnn_quick"),
     "fine-tuning": ("round", TUNED),
     "test": ("test", TUNED),

@@ -1,12 +1,16 @@
 """``squeezenet_bn`` and ``resnet_quick`` on the stand-in accelerator."""
 
+from unittest import mock
+
 import pytest
 import torch
+from torch._subclasses import FakeTensorMode
 
 from decentralized.benchmarks.device.gpu_checks import COMMANDS
 from decentralized.benchmarks.device.gpu_probes import build_command
 from decentralized.training.core.data_split import split_data
 from decentralized.training.setup.build import build_on_split
+from decentralized.workers.engines.batch_statistics import MeasuringNorm, collect_calls
 from tests.gpu.device_runs import a_job, measure, rounds_of, trained
 from tests.gpu.stand_in import stand_in
 from tests.own_process import in_own_process
@@ -69,3 +73,17 @@ def test_the_device_refuses_a_misaligned_scale():
     with stand_in(), pytest.raises(RuntimeError, match="misaligned"):
         scale_K = torch.ones(6, device="cuda")[2:]
         torch.nn.functional.batch_norm(torch.ones(3, 4, device="cuda"), None, None, scale_K, training=True)
+
+
+@pytest.mark.slow
+@in_own_process
+def test_under_cudas_autocast_the_mean_of_a_batch_needs_no_cast_of_the_whole_input():
+    layer = MeasuringNorm()
+    layer.layer_name, layer.is_batched = "norm", True
+    torch.set_autocast_enabled("cuda", True)
+    torch.set_autocast_dtype("cuda", torch.bfloat16)
+    with FakeTensorMode(), collect_calls() as calls, mock.patch("torch.nn.functional.batch_norm"):
+        x = torch.empty(4, 8, 5, 5, dtype=torch.bfloat16, device="cuda")
+        layer.normalize(x, *(torch.empty(8, device="cuda") for _ in range(4)), True, 1.0, 1e-5)
+        assert x.sum(0).dtype == torch.float32
+    assert calls["norm"][0].mean_K.dtype == torch.bfloat16

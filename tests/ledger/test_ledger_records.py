@@ -5,6 +5,7 @@ from __future__ import annotations
 import base64
 import json
 import shutil
+from unittest import mock
 
 import pytest
 import torch
@@ -20,6 +21,7 @@ from decentralized.ledger.signing import merkle
 from decentralized.ledger.signing.keys import make_keys, read_keys
 from decentralized.ledger.signing.signed_records import enveloped, payload_of, sent_message
 from decentralized.ledger.signing.store import Store, cid, tensor_of
+from decentralized.networks import winograd
 from decentralized.utils.digest import digest_tensors
 from decentralized.utils.errors import UsageError
 from tests.command import arguments, refused
@@ -204,6 +206,16 @@ def test_what_a_start_says_is_compared_wherever_replay_begins(copied, honest, ch
     with pytest.raises(Wrong, match=said) as found:
         replayed(copied, [5])
     assert found.value.worker == 2
+
+
+@pytest.mark.slow
+def test_a_replay_repeats_winograds_convolution_on_another_processor(tmp_path, monkeypatch):
+    monkeypatch.setattr(winograd, "is_faster_here", lambda: True)
+    ledger = signed_run(tmp_path, "--model", "cnn_quick", "--batch_size", "64", "--partition", "iid")
+    monkeypatch.setattr(winograd, "is_faster_here", lambda: False)
+    with mock.patch.object(winograd, "convolve", wraps=winograd.convolve) as convolve:
+        assert replayed(ledger) > 0
+    assert convolve.called
 
 
 def test_all_who_close_a_run_too_early(copied, honest):
