@@ -116,20 +116,19 @@ def batch_samples(samples: Samples, ids: Tensor) -> Batches:
 
 
 def batch_training(job: Job, loss: Loss | None = None) -> Batches:
-    """Return the training samples with the loss of their task, or with another. It gets the logits that steps got."""
+    """Return the training samples with the training's loss, or with another of the logits that steps got."""
     samples = job.trained_samples
-    plain = batch_samples(samples, job.train_ids)
-    plain = plain._replace(loss=loss or plain.loss)
-    if samples.adjustment is None:
-        return plain
 
     def read_with_ids(ids_B: Tensor) -> tuple[Tensor, Tensor]:
-        return plain.read(ids_B)[0], send(ids_B, samples.targets_n.device)
+        ids_B = send(ids_B, samples.targets_n.device)
+        return samples.plain(ids_B)[0], ids_B
 
-    def compute_adjusted_losses(outputs_BC: Tensor, ids_B: Tensor) -> Tensor:
-        return plain.loss(samples.adjust(outputs_BC, ids_B), samples.targets_n[ids_B])
+    def compute_losses(outputs_BC: Tensor, ids_B: Tensor) -> Tensor:
+        if loss is not None:
+            return loss(samples.adjust(outputs_BC, ids_B), samples.targets_n[ids_B])
+        return samples.training_losses(outputs_BC[None], samples.targets_n[ids_B][None], ids_B[None])[0]
 
-    return Batches(job.train_ids, read_with_ids, compute_adjusted_losses)
+    return Batches(job.train_ids, read_with_ids, compute_losses)
 
 
 def batch_folds(samples: Samples, folds: Sequence[Tensor]) -> list[Batches]:

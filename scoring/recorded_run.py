@@ -21,7 +21,7 @@ import torch
 from torch import Tensor
 
 from decentralized.attribution.adjoint import differentiate_adam_step
-from decentralized.attribution.lazy_rows import LazyRows
+from decentralized.attribution.lazy_rows import BATCH_SIZE, LazyRows
 from decentralized.attribution.method import average_rows, weigh_workers
 from decentralized.attribution.trajectory import AdamStep, LastLayer, Sent, Step, StepAdjoint
 from decentralized.data.core.batches import Samples
@@ -549,18 +549,21 @@ class RecordedRun:
         ids_m = send(self.job.train_ids, self.device)
         val_vF, val_vC, targets_v = of(self.objective_samples, self.val_ids)
         val_vC = val_vC.double()
+        val_residuals_vC = objective.residuals(val_vC, targets_v)
+        has_own_loss = task.has_own_loss or not has_loss_of_task(trained, train_mC, ids_m)
 
-        def read_outputs(rows: slice | Tensor) -> Tensor:
-            return trained.adjust(train_mC[rows].double(), ids_m[rows])
+        def read_residuals(rows: slice | Tensor) -> Tensor:
+            if has_own_loss:
+                return differentiate_training_losses(trained, train_mC[rows].double(), ids_m[rows])
+            return task.residuals(train_mC[rows].double(), targets_m[rows])
 
-        residuals_mC = LazyRows(train_mC.shape, lambda rows: task.residuals(read_outputs(rows), targets_m[rows]))
         is_softmax = task.one_class and task.num_outputs > 2  # which has no curvature by output
-        curvatures_mC = None if is_softmax else task.curvatures(read_outputs(slice(None)), targets_m)
+        curvatures_mC = None if is_softmax else task.curvatures(trained.adjust(train_mC.double(), ids_m), targets_m)
         return LastLayer(
             layer, train_mF, targets_m, val_vF, targets_v, curvatures_mC,
-            residuals_mC, objective.residuals(val_vC, targets_v),
+            LazyRows(train_mC.shape, read_residuals), val_residuals_vC,
             task.weights(targets_m), objective.weigh(val_vC, targets_v),
-            task.has_own_loss or trained.adjustment is not None,
+            has_own_loss,
             self.layer_fits.setdefault(tuple(weights_N.tolist()), {}),
         )  # fmt: skip
 
@@ -572,3 +575,22 @@ class RecordedRun:
             features_kF, outputs_kC = compute_pass(self.job, attach_network(self.job, row_D), self.job.samples, shard)
             has_rows = features_kF is not None and len(features_kF) == len(shard)
             yield (features_kF if has_rows else outputs_kC).flatten(1).float().cpu(), outputs_kC.double().cpu()
+
+
+def has_loss_of_task(samples: Samples, outputs_mC: Tensor, ids_m: Tensor) -> bool:
+    """Return whether the training's losses of all these samples are those of their task, whose derivative is known."""
+    for outputs_BC, ids_B in zip(outputs_mC.split(BATCH_SIZE), ids_m.split(BATCH_SIZE), strict=True):
+        outputs_1BC, ids_1B = outputs_BC[None], ids_B[None]
+        targets_1B = samples.targets_n[ids_1B]
+        of_task_1B = samples.task.losses(outputs_1BC, targets_1B)
+        if not torch.equal(samples.training_losses(outputs_1BC, targets_1B, ids_1B), of_task_1B):
+            return False
+    return True
+
+
+@torch.enable_grad()
+def differentiate_training_losses(samples: Samples, outputs_kC: Tensor, ids_k: Tensor) -> Tensor:
+    """Return the derivative [k, C] of each sample's training loss with respect to its outputs."""
+    outputs_kC = outputs_kC.detach().requires_grad_()
+    losses_1k = samples.training_losses(outputs_kC[None], samples.targets_n[ids_k][None], ids_k[None])
+    return torch.autograd.grad(losses_1k.sum(), outputs_kC)[0]

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from unittest import mock
+
 import pytest
 import torch
 from torch import nn
@@ -77,6 +79,13 @@ def run_steps(fleet: Fleet, steps: int, lr=0.05, mixing=None, first=0) -> Fleet:
         if mixing is not None:
             fleet.mix(mixing)
     return fleet
+
+
+def read_gradients(fleet: Fleet, row: int, batch) -> list[torch.Tensor]:
+    """Return the gradients that a step gives to the update, which is left out."""
+    with mock.patch("decentralized.workers.worker_vision.descend") as descend:
+        fleet.train_chunk([row], batch, 0.0, torch.zeros(fleet.num_rows))
+    return list(descend.call_args.args[3])
 
 
 def require_peft():

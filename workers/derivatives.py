@@ -250,8 +250,8 @@ class Derivatives:
                 ids_B = send(piece, samples.targets_n.device)
                 inputs, targets_B = samples.plain(ids_B)
                 outputs_nBC, _ = self._outputs(leaves, inputs.expand(len(chunk), *inputs.shape), train=False)
-                outputs_nBC = samples.adjust(outputs_nBC, ids_B)
-                loss_n = samples.task.losses(outputs_nBC, targets_B.expand(len(chunk), *targets_B.shape)).sum(1)
+                targets_nB = targets_B.expand(len(chunk), *targets_B.shape)
+                loss_n = samples.losses(outputs_nBC, targets_nB, ids_B.expand(len(chunk), -1)).sum(1)
                 self._pack(torch.autograd.grad(loss_n.sum(), leaves, materialize_grads=True), gradient_nD)
                 value_n += loss_n.detach()
             return part, value_n, gradient_nD
@@ -311,7 +311,7 @@ class Derivatives:
         """The losses [n, B] of each worker's samples in evaluation mode."""
         inputs, targets_nB = samples.plain(ids_nB)
         outputs_nBC, _ = self._outputs(leaves, inputs, train=False)
-        return samples.task.losses(samples.adjust(outputs_nBC, ids_nB), targets_nB)
+        return samples.losses(outputs_nBC, targets_nB, ids_nB)
 
     def _along(self, rows_nD: Tensor, direction_nP: Tensor, samples: Samples) -> Callable[[Tensor], Tensor]:
         """A function of sample ids: the directional derivative [n, B] of their losses, in evaluation mode. A dual level
@@ -448,7 +448,7 @@ class Derivatives:
             dual_nBC, statistics = self._outputs(duals, batch.inputs, train=True)
         outputs_nBC, tangent_nBC = (part.to(rows_nD.dtype) for part in forward_ad.unpack_dual(dual_nBC))
         with forward_ad._set_fwd_grad_enabled(False):  # what backward reuses still has tangents: not again
-            losses_nB = self._task.losses(self.fleet.samples.adjust(outputs_nBC, batch.ids), batch.targets)
+            losses_nB = self.fleet.samples.training_losses(outputs_nBC, batch.targets, batch.ids)
             slope_nBC = torch.autograd.grad(losses_nB.sum(), outputs_nBC, create_graph=True)[0]
             products_nB = (slope_nBC * tangent_nBC).flatten(2).sum(2) / batch.sizes[:, None]
             flow = (products_nB * batch.weights).sum() + self._statistics_flow(statistics, statistics_nS)
@@ -464,7 +464,7 @@ class Derivatives:
         weights_nB = batch.weights.detach().requires_grad_()
         with self.engine.drawing(batch):
             outputs_nBC, statistics = self._outputs(leaves, batch.inputs, train=True)
-        loss_n = self.fleet.compute_loss(replace(batch, weights=weights_nB), outputs_nBC)
+        loss_n = self._compute_loss(replace(batch, weights=weights_nB), outputs_nBC)
         gradients = torch.autograd.grad(loss_n.sum(), parameters, create_graph=True, materialize_grads=True)
         directions = self.engine.views(self.layout.parameters, rho_nP)
         flow = sum((g * direction).sum() for g, direction in zip(gradients, directions, strict=True))
@@ -489,8 +489,8 @@ class Derivatives:
         def loss(tensors: dict[str, Tensor], x: Tensor, y: Tensor, i: Tensor) -> tuple[Tensor, Tensor]:
             """Of one sample; once to be differentiated, once to be kept."""
             outputs_1C, _ = self._call(tensors, x[None], train=False)
-            outputs_1C = samples.adjust(outputs_1C, i[None])
-            value = samples.task.losses(outputs_1C[None].double(), y[None, None])[0, 0]  # as small as some losses are
+            outputs_11C = outputs_1C[None].double()  # as small as some losses are
+            value = samples.losses(outputs_11C, y[None, None], i[None, None])[0, 0]
             return value, value
 
         gradient = torch.func.grad(loss, has_aux=True)
@@ -577,7 +577,7 @@ class Derivatives:
         weights_nB = batch.weights.detach().requires_grad_()
         with self.engine.drawing(batch):
             outputs_nBC, statistics = self._outputs(leaves, batch.inputs, train=True)
-        loss_n = self.fleet.compute_loss(replace(batch, weights=weights_nB), outputs_nBC)
+        loss_n = self._compute_loss(replace(batch, weights=weights_nB), outputs_nBC)
         gradients = torch.autograd.grad(loss_n.sum(), parameters, create_graph=True, materialize_grads=True)
         each = (lambda rows_Qn: rows_Qn) if self.engine.batched else (lambda rows_Qn: rows_Qn[:, 0])
         directions = [entry.view(each(rho_QnP)) for entry in self.layout.parameters]
@@ -613,15 +613,16 @@ class Derivatives:
             return outputs, {**tensors, **average_calls(calls)}
 
         with self.engine.drawing(batch):
-            step = sharing.differentiate(
-                lambda one, further: self.engine.each_worker(one, tensors, batch.inputs, further), measure,
-                functools.partial(self.fleet.compute_loss, batch), parameters, statistics_nS, batch, create_graph=True,
+            outputs_nBC, finish = sharing.forward(
+                lambda one, further: self.engine.each_worker(one, tensors, batch.inputs, further), measure, parameters,
+                statistics_nS, batch, create_graph=True,
             )  # fmt: skip
-        updated_nS = statistics_nS.index_copy(1, sharing.locate(rows_nD.device)[0], step.updated_nU)
+        gradients, updated_nU = finish(self._compute_loss(batch, outputs_nBC).sum())
+        updated_nS = statistics_nS.index_copy(1, sharing.locate(rows_nD.device)[0], updated_nU)
         each = (lambda rows_Qn: rows_Qn) if self.engine.batched else (lambda rows_Qn: rows_Qn[:, 0])
         directions = [entry.view(each(rho_QnP)) for entry in self.layout.parameters]
         *found, before_QnS, products_QnB = self._products(
-            [*step.gradients, updated_nS], [*parameters, statistics_nS, batch.weights], [*directions, statistics_QnS]
+            [*gradients, updated_nS], [*parameters, statistics_nS, batch.weights], [*directions, statistics_QnS]
         )
         down_QnD = rows_nD.new_zeros(len(rho_QnP), *rows_nD.shape)
         for entry, gradient in zip(self.layout.parameters, found, strict=True):
@@ -629,6 +630,10 @@ class Derivatives:
                 entry.view(each(down_QnD)).copy_(gradient)
         down_QnD[..., P:] = before_QnS
         return down_QnD, products_QnB
+
+    def _compute_loss(self, batch: Batch, outputs_nBC: Tensor) -> Tensor:
+        """Return the loss [n] of a step."""
+        return batch.mean(self.fleet.samples.training_losses(outputs_nBC, batch.targets, batch.ids))
 
     def _products(self, outputs: list[Tensor], inputs: list[Tensor], adjoints: list[Tensor]) -> list[Tensor | None]:
         """Backward passes for Q adjoints of the outputs: as one, or where PyTorch cannot (max-pooling in channels_last)
@@ -705,7 +710,7 @@ class Derivatives:
             leaves = self._leaves(moved_1D)
             with self.engine.drawing(few):
                 outputs_1BC = self._outputs(leaves, few.inputs, train=True)[0]
-            loss = self.fleet.compute_loss(few, outputs_1BC).sum()
+            loss = self._compute_loss(few, outputs_1BC).sum()
             found = torch.autograd.grad(loss, leaves[: len(self.layout.parameters)], materialize_grads=True)
             return torch.cat([one.flatten() for one in found])
 

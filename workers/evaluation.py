@@ -34,7 +34,8 @@ def evaluate_rows(
     """The mean 'loss' [R] and the task's metrics [R] of models given as rows, in evaluation mode; float64."""
     task = samples.task
     if task.summed:
-        sums = _evaluate(engine, rows_RD, samples, ids_m, batch_size, partial(_sum_batch, task), progress)
+        add_up = _with_targets(samples, partial(_sum_batch, task))
+        sums = _evaluate(engine, rows_RD, samples, ids_m, batch_size, add_up, progress)
         return _average_sums(task, sums, len(ids_m))
     kept = _evaluate(engine, rows_RD, samples, ids_m, batch_size, lambda outputs, _: outputs, progress)
     return measure_outputs(task, torch.cat(kept, 1), samples.targets_n[send(ids_m, samples.targets_n.device)])
@@ -65,8 +66,8 @@ def _average_sums(task: Task, sums: list[Tensor], count: int) -> dict[str, Tenso
 def losses_of_each(engine: Engine, rows_RD: Tensor, samples: Samples, ids_m: Tensor) -> Tensor:
     """The loss [R, m] of models given as rows on each sample, in evaluation mode; float64."""
 
-    def losses(outputs_nBC: Tensor, targets_nB: Tensor) -> Tensor:
-        return samples.task.losses(outputs_nBC.double(), targets_nB)  # those of sure predictions are below 1e-7
+    def losses(outputs_nBC: Tensor, ids_nB: Tensor) -> Tensor:
+        return samples.losses(outputs_nBC.double(), samples.targets_n[ids_nB], ids_nB)  # some are below 1e-7
 
     return torch.cat(_evaluate(engine, rows_RD, samples, ids_m, None, losses), 1)
 
@@ -74,7 +75,7 @@ def losses_of_each(engine: Engine, rows_RD: Tensor, samples: Samples, ids_m: Ten
 @torch.no_grad()
 def predictions(engine: Engine, rows_RD: Tensor, samples: Samples, ids_m: Tensor) -> Tensor:
     """What each row makes of each sample, as the task's :meth:`Task.kept`: [R, m, ...]."""
-    return torch.cat(_evaluate(engine, rows_RD, samples, ids_m, None, samples.task.kept), 1)
+    return torch.cat(_evaluate(engine, rows_RD, samples, ids_m, None, _with_targets(samples, samples.task.kept)), 1)
 
 
 @torch.no_grad()
@@ -90,6 +91,11 @@ def compute_outputs(
     return torch.cat(_evaluate(engine, rows_RD, samples, ids_m, batch_size, lambda outputs, _: outputs, progress), 1)
 
 
+def _with_targets(samples: Samples, reduce: Callable[[Tensor, Tensor], Tensor]) -> Callable[[Tensor, Tensor], Tensor]:
+    """Return a function of outputs and ids, from one of outputs and targets."""
+    return lambda outputs_nBC, ids_nB: reduce(outputs_nBC, samples.targets_n[ids_nB])
+
+
 def _evaluate(
     engine: Engine,
     rows_RD: Tensor,
@@ -99,7 +105,7 @@ def _evaluate(
     reduce: Callable[[Tensor, Tensor], Tensor],
     progress: Progress = ignored,
 ) -> list[Tensor]:
-    """``reduce(outputs [n, B, C], targets [n, B, ...])`` for all rows, one tensor [R, ...] a batch of samples.
+    """``reduce(outputs [n, B, C], ids [n, B])`` for all rows, one tensor [R, ...] a batch of samples.
 
     Every (chunk of rows, batch of samples) is a task of its own, so that a single row uses all threads.
     """
@@ -112,11 +118,11 @@ def _evaluate(
     ids_m = send(ids_m, samples.targets_n.device)
 
     def run(chunk: list[int], piece: Tensor) -> Tensor:
-        inputs, targets_B = samples.plain(piece)
+        inputs, _ = samples.plain(piece)
         rows_nD = rows_RD[chunk[0] : chunk[-1] + 1]
         parameters = engine.plain_views(engine.layout.parameters, rows_nD)
         outputs_nBC = engine.outputs(parameters, rows_nD, inputs.expand(len(chunk), *inputs.shape), train=False)
-        return reduce(samples.adjust(outputs_nBC, piece), targets_B.expand(len(chunk), *targets_B.shape))
+        return reduce(outputs_nBC, piece.expand(len(chunk), -1))
 
     def run_all(size: int) -> list[Tensor]:
         tasks = [(chunk, piece) for piece in ids_m.split(size) for chunk in chunks]

@@ -20,7 +20,7 @@ from functools import reduce
 import torch
 from torch import Tensor
 
-from decentralized.data.tasks.task import Task
+from decentralized.data.core.batches import Samples
 from decentralized.utils.errors import UsageError
 from decentralized.utils.random import normals
 from decentralized.workers.engines.engine import DEVICE_ERRORS, Engine
@@ -40,7 +40,7 @@ class Privacy:
     noise: float
     clip: float = 1.0
 
-    def gradients(self, engine: Engine, task: Task, rows_nD: Tensor, batch: Batch) -> Gradients:
+    def gradients(self, engine: Engine, samples: Samples, rows_nD: Tensor, batch: Batch) -> Gradients:
         """What a chunk's batch asks of its rows: over the size of the batch, the sum of clipped gradients and noise.
         A sample of weight w counts w times what is left of its gradient after clipping: one of weight 0 is as good as
         absent, and none of a weight up to 1 counts for more than C."""
@@ -48,12 +48,12 @@ class Privacy:
         pieces = batch.cut(-(-batch.ids.shape[1] // max(1, FLOATS // floats)))
         leaves = engine.leaves(rows_nD)
         try:
-            whole = add_up(self._clipped(engine, task, leaves, rows_nD, piece) for piece in pieces)
+            whole = add_up(self._clipped(engine, samples, leaves, rows_nD, piece) for piece in pieces)
         except RuntimeError as error:  # vmap refuses a network that branches on its inputs, as transformers' masks do
             if engine.batched or isinstance(error, DEVICE_ERRORS):
                 raise
-            samples = batch.cut(batch.ids.shape[1])
-            whole = add_up(self._clip_sample(engine, task, leaves, rows_nD, sample) for sample in samples)
+            singles = batch.cut(batch.ids.shape[1])
+            whole = add_up(self._clip_sample(engine, samples, leaves, rows_nD, single) for single in singles)
         sums = whole.gradients
         if self.noise:
             noise_nP = self.noise * self.clip * drawn(batch.keys, engine.layout.num_parameters).to(rows_nD.dtype)
@@ -63,24 +63,26 @@ class Privacy:
         gradients = [t / (batch.sizes.view(-1, *(1,) * (t.dim() - 1)) if each else batch.sizes[0]) for t in sums]
         return Gradients(leaves, gradients, whole.loss_n / batch.sizes)
 
-    def _clipped(self, engine: Engine, task: Task, leaves: list[Tensor], rows_nD: Tensor, batch: Batch) -> Gradients:
+    def _clipped(
+        self, engine: Engine, samples: Samples, leaves: list[Tensor], rows_nD: Tensor, batch: Batch
+    ) -> Gradients:
         """The sums over a part of the batch: of clipped gradients, and of losses."""
         layout = engine.layout
         names = [e.name for e in layout.parameters]
         parameters = dict(zip(names, (leaf.detach() for leaf in leaves), strict=True))
         buffers = dict(zip((e.name for e in layout.buffers), engine.views(layout.buffers, rows_nD), strict=True))
 
-        def loss(parameters: dict, buffers: dict, x: Tensor, y: Tensor) -> tuple[Tensor, Tensor]:
+        def loss(parameters: dict, buffers: dict, x: Tensor, y: Tensor, i: Tensor) -> tuple[Tensor, Tensor]:
             """Of one sample of one worker; once to be differentiated, once to be kept."""
             outputs_1C = engine.call({**parameters, **buffers}, x[None], train=True)
-            value = task.losses(outputs_1C[None], y[None, None])[0, 0]
+            value = samples.training_losses(outputs_1C[None], y[None, None], i[None, None])[0, 0]
             return value, value
 
         def of_worker(
-            parameters: dict, buffers: dict, inputs_B: Tensor, targets_B: Tensor, weights_B: Tensor
+            parameters: dict, buffers: dict, inputs_B: Tensor, targets_B: Tensor, ids_B: Tensor, weights_B: Tensor
         ) -> tuple[list[Tensor], Tensor]:
-            each = torch.vmap(torch.func.grad(loss, has_aux=True), (None, None, 0, 0), randomness="different")
-            own, losses_B = each(parameters, buffers, inputs_B, targets_B)
+            each = torch.vmap(torch.func.grad(loss, has_aux=True), (None, None, 0, 0, 0), randomness="different")
+            own, losses_B = each(parameters, buffers, inputs_B, targets_B, ids_B)
             flat = [own[name].reshape(len(losses_B), -1) for name in names]
             norm_B = torch.stack([torch.linalg.vector_norm(gradient, dim=1) for gradient in flat]).norm(dim=0)
             counted_B = weights_B * (self.clip / norm_B).clamp(max=1.0)
@@ -88,7 +90,7 @@ class Privacy:
             shaped = [total.view(own[name].shape[1:]) for name, total in zip(names, sums, strict=True)]
             return shaped, (losses_B * weights_B).sum()
 
-        data = batch.inputs, batch.targets, batch.weights
+        data = batch.inputs, batch.targets, batch.ids, batch.weights
         with engine.drawing(batch):
             if engine.batched:
                 sums, loss_n = torch.vmap(of_worker, randomness="different")(parameters, buffers, *data)
@@ -98,7 +100,7 @@ class Privacy:
         return Gradients(leaves, sums, loss_n)
 
     def _clip_sample(
-        self, engine: Engine, task: Task, leaves: list[Tensor], rows_1D: Tensor, sample: Batch
+        self, engine: Engine, samples: Samples, leaves: list[Tensor], rows_1D: Tensor, sample: Batch
     ) -> Gradients:
         """Return the clipped gradient and the loss of one worker's single sample, without vmap."""
         copy_1D = rows_1D.clone()
@@ -110,7 +112,7 @@ class Privacy:
                 "--dp_noise cannot hide what this network's forward pass writes into its own tensors, such as running "
                 "statistics: use a network without such layers."
             )
-        loss = task.losses(outputs_11C, sample.targets)[0, 0]
+        loss = samples.training_losses(outputs_11C, sample.targets, sample.ids)[0, 0]
         gradients = torch.autograd.grad(loss, parameters, materialize_grads=True)
         norm = torch.stack([torch.linalg.vector_norm(gradient) for gradient in gradients]).norm()
         factor = sample.weights[0, 0] * (self.clip / norm).clamp(max=1.0)

@@ -37,9 +37,9 @@ from decentralized.utils.process import devices
 from decentralized.utils.process.devices import send
 from decentralized.utils.process.progress import Progress, ignored
 from decentralized.workers.engines.batch_widths import choose_widths
-from decentralized.workers.engines.engine import Engine
+from decentralized.workers.engines.engine import Engine, add_passes
 from decentralized.workers.engines.shared_statistics import ServerRounds
-from decentralized.workers.engines.step_batch import Batch, Gradients, Schedule, added
+from decentralized.workers.engines.step_batch import Backward, Batch, Gradients, Schedule
 from decentralized.workers.engines.step_graph import GRAPH_ERRORS, StepGraph
 from decentralized.workers.evaluation import evaluate_rows
 from decentralized.workers.mixing import mix_replicas, mix_rows, without_workers
@@ -137,9 +137,6 @@ class Fleet:
                 self._step_graph = None
                 self.engine.give_up_graph(error)
         losses_R = torch.zeros(self.num_rows, device=self.device)
-        if self.engine.parts > 1 and 0 < len(rows) < self.engine.threads:
-            self._train_in_parts(rows, schedule, lr, losses_R)
-            return losses_R
 
         def run(chunk: list[int]) -> None:
             self.train_chunk(chunk, self.batch(chunk, schedule), lr, losses_R)
@@ -148,63 +145,49 @@ class Fleet:
         return losses_R
 
     def train_chunk(self, chunk: list[int], batch: Batch, lr: float | Tensor, losses_R: Tensor) -> None:
-        """One local step of the rows of a chunk on their batch; their losses go into ``losses_R``."""
-        contiguous = chunk[-1] - chunk[0] + 1 == len(chunk)
-        part = slice(chunk[0], chunk[-1] + 1) if contiguous else send(torch.tensor(chunk), self.device)  # which copies
+        """Make the SGD step of a chunk of workers on their batch, and write their losses into ``losses_R``.
+
+        This is the one training step, for all networks, engines and algorithms. The scores follow a change of its loss.
+        ``cascade`` also differentiates the update, and restates it (docs/development/extending.md#change-the-step)."""
+        is_contiguous = chunk[-1] - chunk[0] + 1 == len(chunk)
+        part = slice(chunk[0], chunk[-1] + 1) if is_contiguous else send(torch.tensor(chunk), self.device)
         rows_nD, state_nS = self.rows_RD[part], self.state_RS[part]
-        leaves, gradients, loss_n = added([self._gradients(rows_nD, b) for b in batch.cut(self.engine.parts)])
+
+        def make_pass(piece: Batch) -> Gradients:
+            # 1. The forward pass. Shared statistics correct BatchNorm in it.
+            parameters = self.engine.leaves(rows_nD)
+            outputs_nBC, backward = self.forward(parameters, rows_nD, piece)
+
+            # 2. The loss, which Samples.training_losses defines (data/core/batches.py).
+            loss_n = piece.mean(self.samples.training_losses(outputs_nBC, piece.targets, piece.ids))
+
+            # 3. The gradients.
+            return Gradients(parameters, backward(loss_n.sum()), loss_n.detach())
+
+        # A large batch takes several passes. DP-SGD makes one for each sample, clips its gradient, and adds noise.
+        one_pass = make_pass
+        if self.privacy is not None:
+            one_pass = partial(self.privacy.gradients, self.engine, self.samples, rows_nD)  # type: ignore[assignment]
+        parameters, gradients, loss_n = add_passes(self.engine, one_pass, rows_nD, batch)
+
+        # 4. The update of momentum and parameters, in place. Plain gossip has no drift.
+        # There is a gradient for each parameter: [*shape] of one worker, or [n, *shape] if ``engine.batched``.
         drift_nP = self.of_round["drift"][part] if "drift" in self.of_round else None
-        descend(  # the update of momentum and parameters, in place; plain gossip has no drift
-            self.engine, self.optimizer, leaves, gradients, rows_nD, state_nS, lr, drift_nP=drift_nP,
+        descend(
+            self.engine, self.optimizer, parameters, gradients, rows_nD, state_nS, lr, drift_nP=drift_nP,
             weights_n=self.list_step_weights(chunk),
         )  # fmt: skip
-        if not contiguous:
+        if not is_contiguous:  # then these are copies
             self.rows_RD[part], self.state_RS[part] = rows_nD, state_nS
         losses_R[part] = loss_n.to(losses_R.dtype)
 
-    def _gradients(self, rows_nD: Tensor, batch: Batch) -> Gradients:
-        """Return the parameters of a chunk (the leaves of autograd), their gradients on a batch, and the losses."""
-        passes = batch.list_passes(self.engine.largest_pass)
-        if len(passes) == 1:
-            return self._make_pass(rows_nD, batch)
-        statistics_nS = rows_nD.data[:, self.layout.P :]
-        before_nS = statistics_nS.clone()
-        change_nS = torch.zeros_like(before_nS)
-        total: list[Gradients] = []
-        for share, part in passes:
-            leaves, gradients, loss_n = self._make_pass(rows_nD, part)
-            total = [added([*total, Gradients(leaves, [share * gradient for gradient in gradients], share * loss_n)])]
-            change_nS += share * (statistics_nS - before_nS)
-            statistics_nS.copy_(before_nS)  # all passes begin with the same running statistics
-        statistics_nS += change_nS
-        return total[0]
-
-    def _make_pass(self, rows_nD: Tensor, batch: Batch) -> Gradients:
-        """Return :meth:`_gradients` from one forward and one backward pass."""
-        if self.privacy is not None:
-            return self.privacy.gradients(self.engine, self.samples.task, rows_nD, batch)
-        leaves = self.engine.leaves(rows_nD)
-        if self.engine.sharing is not None:
-            return self._share_statistics(leaves, rows_nD, batch)
-        with self.engine.drawing(batch):
-            outputs_nBC = self.engine.outputs(leaves, rows_nD, batch.inputs, train=True)
-        loss_n = self.compute_loss(batch, outputs_nBC)
-        return Gradients(leaves, torch.autograd.grad(loss_n.sum(), leaves, materialize_grads=True), loss_n.detach())
-
-    def compute_loss(self, batch: Batch, outputs_nBC: Tensor) -> Tensor:
-        """Return the weighted mean loss [n] of a batch."""
-        return batch.mean(self.samples.task.losses(self.samples.adjust(outputs_nBC, batch.ids), batch.targets))
-
-    def _share_statistics(self, leaves: list[Tensor], rows_nD: Tensor, batch: Batch) -> Gradients:
-        """Return :meth:`_gradients` under --batch_norm shared, and update the statistics in the rows."""
-        engine, statistics_nS = self.engine, rows_nD.data[:, self.layout.P :]
-        each_worker = partial(engine.apply, parameters=leaves, rows_nD=rows_nD, inputs_nB=batch.inputs, train=True)
-        with engine.drawing(batch):
-            step = engine.sharing.differentiate(
-                each_worker, engine.measure, partial(self.compute_loss, batch), leaves, statistics_nS, batch
-            )
-        statistics_nS.index_copy_(1, engine.sharing.locate(self.device)[0], step.updated_nU)
-        return Gradients(leaves, step.gradients, step.loss_n)
+    def forward(self, parameters: list[Tensor], rows_nD: Tensor, batch: Batch) -> tuple[Tensor, Backward]:
+        """Return the outputs [n, B, C] in training, and a function that gives the gradients of a loss of them."""
+        with self.engine.drawing(batch):  # dropout
+            if self.engine.sharing is not None:
+                return self.engine.share_statistics(parameters, rows_nD, batch)
+            outputs_nBC = self.engine.outputs(parameters, rows_nD, batch.inputs, train=True)
+        return outputs_nBC, partial(torch.autograd.grad, inputs=parameters, materialize_grads=True)
 
     def mix(self, matrix: sparse.csr_array, state: bool = False) -> None:
         """X <- W X in every replica (row = receiver); ``state``: that of the optimizers too."""
@@ -336,24 +319,6 @@ class Fleet:
         for row in rows:
             groups[bisect_left(self._widths, sizes[row])].append(row)
         return [chunk for group in groups for chunk in self.engine.chunks(group)]
-
-    def _train_in_parts(self, rows: list[int], schedule: Schedule, lr: float, losses_R: Tensor) -> None:
-        """:meth:`train_chunk` of fewer rows than threads, with the parts of their batches side by side: the same
-        parts, added in the same order, so the same bits."""
-        batches = self.engine.map(lambda row: self.batch([row], schedule), rows)
-        parts = [b.cut(self.engine.parts) for b in batches]
-        rows_1D = [self.rows_RD[row : row + 1] for row in rows]
-        tasks = [(row_1D, b) for row_1D, cut in zip(rows_1D, parts, strict=True) for b in cut]
-        results = iter(self.engine.map(self._gradients, *zip(*tasks, strict=True)))
-        for row, row_1D, cut in zip(rows, rows_1D, parts, strict=True):
-            leaves, gradients, loss_1 = added([next(results) for _ in cut])
-            part = slice(row, row + 1)
-            drift_1P = self.of_round["drift"][part] if "drift" in self.of_round else None
-            descend(
-                self.engine, self.optimizer, leaves, gradients, row_1D, self.state_RS[part], lr, drift_nP=drift_1P,
-                weights_n=self.list_step_weights([row]),
-            )  # fmt: skip
-            losses_R[row] = loss_1
 
     # ---- robust mixing, and further state --------------------------------------------------------
 

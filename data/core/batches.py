@@ -161,6 +161,7 @@ class Samples:
     linear: Sequence[Sequence[float]] = ()  # the features that are not
     soft_targets_n: Tensor | None = None  # what steps learn instead of ``targets_n`` (training/core/soft_labels.py)
     adjustment: Adjustment | None = None
+    is_trained: bool = False  # then scores differentiate the training's loss, and else that of the task
 
     def __post_init__(self) -> None:
         self._affine = transforms.normalization(self.mean_C, self.std_C, self.dtype)
@@ -175,8 +176,20 @@ class Samples:
         """Of what networks get: [C, H, W]."""
         return tuple(self.inputs_n.shape[1:])
 
+    def training_losses(self, outputs_nBC: Tensor, targets_nB: Tensor, ids_nB: Tensor) -> Tensor:
+        """Return the loss [n, B] that the workers minimize, for each sample.
+
+        This is its one definition: the step and all scores call it. Validation and tests keep the loss of the task."""
+        return self.task.losses(self.adjust(outputs_nBC, ids_nB), targets_nB)
+
+    def losses(self, outputs_nBC: Tensor, targets_nB: Tensor, ids_nB: Tensor) -> Tensor:
+        """Return the losses [n, B]: as the workers have trained on these samples, or as they measure a model."""
+        if self.is_trained:
+            return self.training_losses(outputs_nBC, targets_nB, ids_nB)
+        return self.task.losses(outputs_nBC, targets_nB)
+
     def adjust(self, outputs: Tensor, ids: Tensor) -> Tensor:
-        """Return the outputs [..., *ids, C] as the loss of these samples gets them."""
+        """Return the outputs [..., *ids, C] with the logit adjustment of these samples."""
         return outputs if self.adjustment is None else outputs + self.adjustment.offsets[self.adjustment.row_n[ids]]
 
     def _gather(self, ids: Tensor) -> Tensor:

@@ -27,6 +27,7 @@ from decentralized.utils.config.parser import parse
 from decentralized.workers.engines.batch_widths import choose_widths
 from decentralized.workers.worker_vision import Fleet
 from tests.command import arguments, load, prune, refused, same_tensors, summary, train, train_until_killed
+from tests.helpers import read_gradients
 from tests.runs import digits_job, finite_difference, recorded
 
 ALL = dict(batches="proportional", batch_norm="shared", logit_adjustment=0.5)
@@ -116,7 +117,7 @@ def test_each_pass_has_its_own_statistics():
     networks = [copy.deepcopy(job.model) for _ in range(2)]
     for network, inputs, targets in zip(networks, batch.inputs[0].chunk(2), batch.targets[0].chunk(2), strict=True):
         F.cross_entropy(network(inputs), targets).backward()
-    gradients = fleet._gradients(fleet.rows_RD[:1], batch).gradients
+    gradients = read_gradients(fleet, 0, batch)
     torch.testing.assert_close(gradients[0], sum(network[0].weight.grad for network in networks) / 2)
     variance_K = job.engine.layout.state_dict(fleet.rows_RD[0])["1.running_var"]
     torch.testing.assert_close(variance_K, sum(network[1].running_var for network in networks) / 2)
@@ -226,7 +227,7 @@ def test_the_gradient_is_that_of_autograd_with_constant_corrections(share):
     batch = fleet.batch([2], fleet.schedule(torch.full((3,), 24)))
     expected = compute_plain_gradients(job, fleet.rows_RD[2], 2, batch, share)
     other = compute_plain_gradients(job, fleet.rows_RD[2], 2, batch, 0.25 - share)
-    found = fleet._gradients(fleet.rows_RD[2:], batch).gradients
+    found = read_gradients(fleet, 2, batch)
     torch.testing.assert_close(list(found), list(expected), rtol=1e-6, atol=1e-9)
     assert not torch.allclose(found[0], other[0], rtol=1e-3)
 

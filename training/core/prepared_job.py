@@ -140,13 +140,13 @@ class Job:
     @cached_property
     def trained_samples(self) -> Samples:
         """Return the samples with the losses of the local steps. Evaluations and predictions use ``samples``."""
-        if self.class_counts_C is None:
-            return self.samples
-        row_n, offsets = adjust_logits(
-            self.config.logit_adjustment, self.dataset.targets_n, self.shards, self.val_ids, self.class_counts_C
-        )
         samples, device = copy.copy(self.samples), self.samples.targets_n.device
-        samples.adjustment = Adjustment(row_n.to(device), offsets.to(device, samples.dtype))
+        samples.is_trained = True
+        if self.class_counts_C is not None:
+            row_n, offsets = adjust_logits(
+                self.config.logit_adjustment, self.dataset.targets_n, self.shards, self.val_ids, self.class_counts_C
+            )
+            samples.adjustment = Adjustment(row_n.to(device), offsets.to(device, samples.dtype))
         return samples
 
     @cached_property

@@ -47,7 +47,7 @@ from decentralized.workers.engines.row_layout import (
     ties_of,
 )
 from decentralized.workers.engines.shared_statistics import OfWorker, SharedStatistics
-from decentralized.workers.engines.step_batch import Batch
+from decentralized.workers.engines.step_batch import Backward, Batch, Gradients, added
 
 R = TypeVar("R")
 
@@ -87,6 +87,7 @@ class Engine:
     winograd: bool = False
     local: threading.local = field(default_factory=threading.local, repr=False)
     _pool: ThreadPoolExecutor | None = field(default=None, repr=False)
+    _parts_pool: ThreadPoolExecutor | None = field(default=None, repr=False)
     _kept: dict[Hashable, tuple] = field(default_factory=dict, repr=False)
     _ties: dict[str, str] = field(default_factory=dict, repr=False)
     _constants: dict[str, Tensor] = field(default_factory=dict, repr=False)
@@ -115,6 +116,8 @@ class Engine:
             self.threads = 1
         if self.threads > 1:
             self._pool = ThreadPoolExecutor(self.threads, "worker", initializer=torch.set_num_threads, initargs=(1,))
+        if self.threads > 1 and self.parts > 1:
+            self._parts_pool = ThreadPoolExecutor(self.threads, "part", torch.set_num_threads, (1,))
 
     @classmethod
     def on(
@@ -201,6 +204,12 @@ class Engine:
         finally:
             for future in futures:
                 future.cancel()
+
+    def map_parts(self, function: Callable[[Batch], R], parts: list[Batch]) -> list[R]:
+        """Apply a function to the parts of a batch side by side. They have their own threads, since a chunk's waits."""
+        if self._parts_pool is None or len(parts) == 1:
+            return list(map(function, parts))
+        return list(self._parts_pool.map(function, parts))
 
     def each(self, function: Callable[..., R], *arguments: Sequence) -> Iterator[R]:
         """The same, each result as soon as it and those before it are there."""
@@ -296,6 +305,21 @@ class Engine:
         buffers of ``rows_nD``, which training-mode BatchNorm updates (``.data`` as in :meth:`leaves`)."""
         return self.apply(lambda t, x: (self.call(t, x, train), []), {}, parameters, rows_nD, inputs_nB, train)[0]
 
+    def share_statistics(self, parameters: list[Tensor], rows_nD: Tensor, batch: Batch) -> tuple[Tensor, Backward]:
+        """Return the outputs under --batch_norm shared, and a backward pass that also updates the rows' statistics."""
+        sharing = self.sharing
+        assert sharing is not None
+        statistics_nS = rows_nD.data[:, self.layout.P :]
+        each_worker = partial(self.apply, parameters=parameters, rows_nD=rows_nD, inputs_nB=batch.inputs, train=True)
+        outputs_nBC, finish = sharing.forward(each_worker, self.measure, parameters, statistics_nS, batch)
+
+        def backward(loss: Tensor) -> Sequence[Tensor]:
+            gradients, updated_nU = finish(loss)
+            statistics_nS.index_copy_(1, sharing.locate(rows_nD.device)[0], updated_nU)
+            return gradients
+
+        return outputs_nBC, backward
+
     def apply(
         self, one: OfWorker, further: dict[str, Tensor], parameters: list[Tensor], rows_nD: Tensor, inputs_nB: Tensor,
         train: bool,
@@ -318,9 +342,31 @@ class Engine:
 
     def close(self) -> None:
         """End the threads."""
-        if self._pool is not None:
-            self._pool.shutdown()
-            self._pool = None
+        for pool in filter(None, (self._pool, self._parts_pool)):
+            pool.shutdown()
+        self._pool = self._parts_pool = None
+
+
+def add_passes(engine: Engine, make_pass: Callable[[Batch], Gradients], rows_nD: Tensor, batch: Batch) -> Gradients:
+    """Return the gradients of a batch. It is cut into parts for idle threads, and into passes that fit the memory."""
+
+    def add_part(part: Batch) -> Gradients:
+        passes = part.list_passes(engine.largest_pass)
+        if len(passes) == 1:
+            return make_pass(part)
+        statistics_nS = rows_nD.data[:, engine.layout.P :]
+        before_nS = statistics_nS.clone()
+        change_nS = torch.zeros_like(before_nS)
+        total: list[Gradients] = []
+        for share, piece in passes:
+            leaves, gradients, loss_n = make_pass(piece)
+            total = [added([*total, Gradients(leaves, [share * gradient for gradient in gradients], share * loss_n)])]
+            change_nS += share * (statistics_nS - before_nS)
+            statistics_nS.copy_(before_nS)  # all passes begin with the same running statistics
+        statistics_nS += change_nS
+        return total[0]
+
+    return added(engine.map_parts(add_part, batch.cut(engine.parts)))
 
 
 def _contiguous(_: nn.Module, inputs: tuple[Tensor, ...]) -> tuple[Tensor, ...]:

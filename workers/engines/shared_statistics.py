@@ -58,14 +58,8 @@ Measure = Callable[[Tensors, Tensor], tuple[Tensor, Tensors]]
 # A function of one worker's tensors and inputs, and what applies it to a chunk whose workers have further tensors.
 OfWorker = Callable[[Tensors, Tensor], tuple[Tensor, list[Tensor]]]
 EachWorker = Callable[[OfWorker, Tensors], tuple[Tensor, list[Tensor]]]
-
-
-class SharedStep(NamedTuple):
-    """Hold the gradients of a chunk's parameters, its losses [n], and the new values [n, U] of its statistics."""
-
-    gradients: Sequence[Tensor]
-    loss_n: Tensor
-    updated_nU: Tensor
+# From a loss to the gradients of a chunk's parameters, and the new values [n, U] of its statistics.
+Finish = Callable[[Tensor], tuple[Sequence[Tensor], Tensor]]
 
 
 class ServerRounds(NamedTuple):
@@ -114,11 +108,11 @@ class SharedStatistics:
         values_nU[:, -1] = FIRST_STEP
         rows_nD[:, P + places_U] = values_nU
 
-    def differentiate(
-        self, each_worker: EachWorker, measure: Measure, compute_loss: Callable[[Tensor], Tensor],
-        parameters: Sequence[Tensor], statistics_nS: Tensor, batch: Batch, create_graph: bool = False,
-    ) -> SharedStep:  # fmt: skip
-        """Return a step's gradients and statistics."""
+    def forward(
+        self, each_worker: EachWorker, measure: Measure, parameters: Sequence[Tensor], statistics_nS: Tensor,
+        batch: Batch, create_graph: bool = False,
+    ) -> tuple[Tensor, Finish]:  # fmt: skip
+        """Return the outputs [n, B, C] of a step, and the function that finishes it."""
         assert batch.worker_weights is not None
         places_U, eps_K = self.locate(statistics_nS.device)
         means_nU, steps_n1 = statistics_nS.index_select(1, places_U).split([6 * len(eps_K), 1], 1)
@@ -136,34 +130,27 @@ class SharedStatistics:
         d_nK = (fade_n1 * d_nK.clamp(-LARGEST, LARGEST)).requires_grad_()
         push_nK = self.backward_share * fade_n1 * weights_n1 * push_nK
 
-        # 2. The gradients.
+        # 2. The forward pass.
         def run_worker(tensors: Tensors, inputs_B: Tensor) -> tuple[Tensor, list[Tensor]]:
             outputs_BC, of_batch = measure(self.correct_layers(tensors), inputs_B)
             kinds = ("running_mean", "running_var")
             return outputs_BC, [torch.cat([of_batch[f"{name}.{kind}"] for name in self.names]) for kind in kinds]
 
         outputs_nBC, (mean_nK, variance_nK) = each_worker(run_worker, {"/r": r_nK, "/d": d_nK})
-        loss_n = compute_loss(outputs_nBC)
-        total = loss_n.sum() + (push_nK * mean_nK).sum()
-        *gradients, gradient_nK = torch.autograd.grad(
-            total, [*parameters, d_nK], create_graph=create_graph, materialize_grads=True
-        )
 
-        # 3. The running means. They begin as plain means, and a worker moves the gossiped ones by its weight.
-        with torch.set_grad_enabled(create_graph):
-            steps_n1 = steps_n1 + 1
-            rate_n1 = steps_n1.reciprocal().clamp(min=MOMENTUM)
-            rates_n21 = torch.stack([(rate_n1 * weights_n1).clamp(max=1), rate_n1], 1)
-            batch_n13K = torch.stack([mean_nK, variance_nK, gradient_nK / weights_n1], 1)[:, None]
-            new_n23K = torch.lerp(means_n23K, batch_n13K.to(means_n23K.dtype), rates_n21[..., None])
-            shift_n2K = batch_n13K[:, :, 0] - means_n23K[:, :, 0]
-            new_n23K[:, :, 1] += rates_n21 * (1 - rates_n21) * shift_n2K.square()  # as in the variance of a mixture
-            if batch.ends_round is not None:
-                own_n3K = new_n23K[:, 1]
-                common_n3K = follow_own_means(means_n23K, own_n3K, steps_n1 == 1, batch.ends_round, eps_K)
-                new_n23K = torch.stack([common_n3K, own_n3K], 1)
-            updated_nU = torch.cat([new_n23K.flatten(1), steps_n1.clamp(max=LAST_STEP)], 1)
-        return SharedStep(gradients, loss_n.detach(), updated_nU)
+        def finish(loss: Tensor) -> tuple[Sequence[Tensor], Tensor]:
+            # 3. The gradients.
+            total = loss + (push_nK * mean_nK).sum()
+            *gradients, gradient_nK = torch.autograd.grad(
+                total, [*parameters, d_nK], create_graph=create_graph, materialize_grads=True
+            )
+
+            # 4. The running means.
+            with torch.set_grad_enabled(create_graph):
+                batch_n3K = torch.stack([mean_nK, variance_nK, gradient_nK / weights_n1], 1)
+                return gradients, update_means(means_n23K, steps_n1 + 1, batch_n3K, weights_n1, batch.ends_round, eps_K)
+
+        return outputs_nBC, finish
 
     def correct_layers(self, tensors: Tensors) -> Tensors:
         """Return a worker's tensors with r and d in the scale and the shift of each layer."""
@@ -186,6 +173,24 @@ class SharedStatistics:
         """Return each layer's values. A piece that cuDNN could not read where it lies is copied."""
         pieces = zip(accumulate(self.sizes, initial=0), values_K.split(self.sizes), strict=False)
         return [piece.clone() if start % CUDNN_ALIGNMENT else piece for start, piece in pieces]
+
+
+def update_means(
+    means_n23K: Tensor, steps_n1: Tensor, batch_n3K: Tensor, weights_n1: Tensor, is_last_n: Tensor | None, eps_K: Tensor
+) -> Tensor:
+    """Return the statistics [n, U] after a step. They begin as plain means, and a worker moves the gossiped ones by its
+    weight. ``is_last_n``: under a server, whether the step is the last one of its round."""
+    rate_n1 = steps_n1.reciprocal().clamp(min=MOMENTUM)
+    rates_n21 = torch.stack([(rate_n1 * weights_n1).clamp(max=1), rate_n1], 1)
+    batch_n13K = batch_n3K[:, None]
+    new_n23K = torch.lerp(means_n23K, batch_n13K.to(means_n23K.dtype), rates_n21[..., None])
+    shift_n2K = batch_n13K[:, :, 0] - means_n23K[:, :, 0]
+    new_n23K[:, :, 1] += rates_n21 * (1 - rates_n21) * shift_n2K.square()  # as in the variance of a mixture
+    if is_last_n is not None:
+        own_n3K = new_n23K[:, 1]
+        common_n3K = follow_own_means(means_n23K, own_n3K, steps_n1 == 1, is_last_n, eps_K)
+        new_n23K = torch.stack([common_n3K, own_n3K], 1)
+    return torch.cat([new_n23K.flatten(1), steps_n1.clamp(max=LAST_STEP)], 1)
 
 
 def follow_own_means(

@@ -6,13 +6,15 @@ Legend: N workers, n workers of a chunk, B batch.
 from __future__ import annotations
 
 import operator
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from functools import reduce
 from itertools import pairwise
 from typing import NamedTuple
 
 from torch import Tensor
+
+Backward = Callable[[Tensor], Sequence[Tensor]]  # from a loss to the gradient of each parameter
 
 
 class Schedule(NamedTuple):

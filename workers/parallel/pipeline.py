@@ -126,8 +126,8 @@ class PipelineFleet(distributed.ShardedFleet):
 
     def _loss(self, outputs_bC: Tensor, slots_b: Tensor) -> Tensor:
         """The part of the loss that a microbatch is, of the samples in these slots of the batch."""
-        targets, weights, sizes = self._wanted
-        losses_1b = self.samples.task.losses(outputs_bC[None], targets[:, slots_b])
+        targets, ids, weights, sizes = self._wanted
+        losses_1b = self.samples.training_losses(outputs_bC[None], targets[:, slots_b], ids[:, slots_b])
         return ((losses_1b * weights[:, slots_b]).sum(1) / sizes).sum()
 
     def step(self, steps_N: Tensor, lr: float, workers: list[int] | None = None) -> Tensor:
@@ -156,8 +156,8 @@ class PipelineFleet(distributed.ShardedFleet):
                 inputs = [filled(batch.inputs[0], count)]
             if len(self.stages) - 1 in self._blocks_of:
                 slots = torch.arange(count)
-                targets, weights = (filled(t[0], count)[None] for t in (batch.targets, batch.weights))
-                self._wanted = targets, weights, batch.sizes
+                targets, ids, weights = (filled(t[0], count)[None] for t in (batch.targets, batch.ids, batch.weights))
+                self._wanted = targets, ids, weights, batch.sizes
         self._pipeline.step(*inputs, target=slots, losses=losses, return_outputs=False)
         part = slice(row, row + 1)
         parameters = [p for _, several in self._blocks_of.values() for p in several]

@@ -16,6 +16,7 @@ import math
 import threading
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
+from functools import partial
 from itertools import accumulate, pairwise
 from typing import Any
 
@@ -26,7 +27,7 @@ from torch.func import functional_call
 from decentralized.networks.blocks import blocks_of
 from decentralized.utils.errors import UsageError
 from decentralized.workers.engines.row_layout import Entry, RowLayout, constants_of, place_constants, shell, ties_of
-from decentralized.workers.engines.step_batch import Batch, Gradients
+from decentralized.workers.engines.step_batch import Backward, Batch
 from decentralized.workers.tuning import products
 from decentralized.workers.worker_vision import Fleet
 
@@ -221,22 +222,24 @@ class StagedFleet(Fleet):
             self._local.modules = copy.deepcopy(self._templates)
         return self._local.modules
 
-    def _gradients(self, rows_nD: Tensor, batch: Batch) -> Gradients:
-        leaves = self.engine.leaves(rows_nD)
+    def forward(self, parameters: list[Tensor], rows_nD: Tensor, batch: Batch) -> tuple[Tensor, Backward]:
+        """Run the stages one after another, each as an autograd graph of its own."""
         ends: list[tuple[Tensor, Tensor]] = []  # what entered and left each stage
         output = batch.inputs[0]
         with self.engine.drawing(batch):
             parts = zip(self.stages, self._modules(), self._leaves_of, self._constants, strict=True)
             for stage, module, mine, constants in parts:
                 entered = output.detach().requires_grad_(bool(ends))
-                tensors = {e.name: leaves[i] for e, i in zip(stage.parameters, mine, strict=True)}
+                tensors = {e.name: parameters[i] for e, i in zip(stage.parameters, mine, strict=True)}
                 with self.engine.precision(entered.device.type):
                     tensors |= {e.name: e.view(rows_nD[0]) for e in stage.buffers} | constants
                     output = functional_call(module, tensors, (entered,), tie_weights=False)
                 ends.append((entered, output))
-        loss_n = batch.mean(self.samples.task.losses(output[None], batch.targets))
+        return output[None], partial(self._backward, parameters, ends)
+
+    def _backward(self, leaves: list[Tensor], ends: list[tuple[Tensor, Tensor]], loss: Tensor) -> list[Tensor]:
         gradients: list[Tensor] = [torch.empty(0)] * len(leaves)
-        final, back = loss_n.sum(), None
+        final, back = loss, None
         for s in reversed(range(len(self.stages))):
             entered, mine = ends[s][0], self._leaves_of[s]
             wanted = [leaves[i] for i in mine] + ([entered] if s > 0 else [])
@@ -245,4 +248,4 @@ class StagedFleet(Fleet):
                 gradients[i] = gradient
             if s > 0:
                 final, back = ends[s - 1][1], found[-1]
-        return Gradients(leaves, gradients, loss_n.detach())
+        return gradients

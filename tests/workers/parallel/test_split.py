@@ -22,7 +22,7 @@ from decentralized.workers.engines.row_layout import RowLayout
 from decentralized.workers.parallel import distributed
 from decentralized.workers.parallel.stages import StagedFleet, balanced, bubble, cut, speedup
 from tests.command import arguments, load, metrics, prune, refused, same_tensors, summary, train
-from tests.helpers import run_steps, small_fleet
+from tests.helpers import read_gradients, run_steps, small_fleet
 
 SPLIT = ("--model", "cnn", "--engine", "auto", "--num_workers", "1", "--protocol", "local", "--dtype", "float64",
          "--batch_size", "30")  # fmt: skip
@@ -154,8 +154,8 @@ def test_stages_are_the_whole_network(count, parts, threads, channels_last, dtyp
     options = dict(model="cnn", lengths=(13, 5, 20), batch_size=7, dtype=dtype, channels_last=channels_last)
     whole = small_fleet(**options, weights_Mn=weights_Mn)
     split = staged(whole, count, parts, threads)
-    rows, batch = whole.rows_RD[:1], whole.batch([0], whole.schedule(torch.zeros(3, dtype=torch.int64)))
-    for left, right in zip(whole._gradients(rows, batch)[1], split._gradients(rows, batch)[1], strict=True):
+    batch = whole.batch([0], whole.schedule(torch.zeros(3, dtype=torch.int64)))
+    for left, right in zip(read_gradients(whole, 0, batch), read_gradients(split, 0, batch), strict=True):
         torch.testing.assert_close(right, left, rtol=0, atol=tolerance)
     run_steps(whole, 4), run_steps(split, 4)
     torch.testing.assert_close(split.rows_RD, whole.rows_RD, rtol=0, atol=tolerance)
