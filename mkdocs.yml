@@ -53,35 +53,32 @@ nav:
       - docs/manual/troubleshooting.md
       - docs/manual/glossary.md
       - CHANGELOG.md
-  - Train and predict:
+  - The core:
       - docs/manual/runs.md
       - docs/manual/comparing.md
       - docs/manual/graphs.md
       - docs/manual/algorithms.md
       - docs/manual/networks.md
-      - docs/manual/predicting.md
-      - docs/manual/personal.md
-  - Check and score data:
-      - docs/manual/influence.md
-      - docs/manual/pruning.md
-      - docs/manual/wrong-labels.md
-      - docs/manual/valuation.md
-  - Data:
       - docs/manual/data.md
       - docs/manual/images.md
+      - docs/manual/influence.md
+      - docs/manual/pruning.md
+      - docs/manual/privacy.md
+      - docs/manual/api.md
+      - docs/manual/own-ideas.md
+  - Extras:
       - docs/manual/tables.md
       - docs/manual/text.md
       - docs/manual/time-series.md
-  - Use Python:
-      - docs/manual/api.md
-      - docs/manual/own-ideas.md
-  - Several machines:
+      - docs/manual/wrong-labels.md
+      - docs/manual/predicting.md
+      - docs/manual/personal.md
       - docs/manual/distributing.md
+  - Applications:
       - docs/manual/peers.md
       - docs/manual/peers-it.md
       - docs/manual/peers-private.md
-  - Further methods:
-      - docs/manual/privacy.md
+      - docs/manual/valuation.md
       - docs/manual/ledger.md
       - docs/manual/homogeneous.md
   - Details:

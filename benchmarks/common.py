@@ -29,7 +29,7 @@ T = TypeVar("T")
 MIB = 2**20
 # Their fit ends every training on a table, and would take most of the time.
 without_simple_models: Any = mock.patch(
-    "decentralized.training.measuring.final_result.compare_with_simple_models", lambda *_: {}
+    "decentralized.extras.simple_models.simple_comparison.compare_with_simple_models", lambda *_: {}
 )
 
 

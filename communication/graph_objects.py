@@ -19,7 +19,7 @@ from typing import Any
 import numpy as np
 import scipy.sparse as sp
 
-from decentralized.communication.graph_files import check_entries, check_square, say_direction
+from decentralized.communication.matrix_checks import check_entries, check_square, say_direction
 from decentralized.communication.mixing_weights import Matrices, metropolis_hastings
 from decentralized.utils.errors import UsageError, in_short
 

@@ -23,8 +23,8 @@ import scipy.sparse as sp
 from scipy.sparse.csgraph import connected_components
 from scipy.sparse.linalg import ArpackNoConvergence, eigs, lsqr
 
-from decentralized.communication.graph_files import ROW_SUM_TOLERANCE, normalize_rows
 from decentralized.communication.graph_objects import call_graph, read_graph
+from decentralized.communication.matrix_checks import ROW_SUM_TOLERANCE, normalize_rows
 from decentralized.communication.mixing_weights import Matrices, make_canonical
 from decentralized.utils.errors import UsageError
 from decentralized.utils.random import numpy_rng

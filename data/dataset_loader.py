@@ -24,17 +24,16 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from decentralized.data.annotations.spellings import merge_spellings
 from decentralized.data.cache import default_cache_dir, digest_of_files, read_cache, write_cache
-from decentralized.data.core.arrays import Arrays, Owners, ReadOptions
+from decentralized.data.core.arrays import FITTING, Arrays, Owners, ReadOptions
 from decentralized.data.core.given_form import Unscaled, keep_form
 from decentralized.data.core.kinds import find_kind
-from decentralized.data.core.sample_length import FITTING
 from decentralized.data.core.transforms import resize
 from decentralized.data.core.user_arrays import given
 from decentralized.data.download_lock import guard_download
 from decentralized.data.duplicates import find_copies, say_copies
 from decentralized.data.fingerprint import describe_misfit, take_fingerprint
+from decentralized.data.labelling.spellings import merge_spellings
 from decentralized.data.readers import image_folders
 from decentralized.data.readers.downloads import download_published, has_md5
 from decentralized.data.readers.image_files import Reading, check_memory
@@ -42,7 +41,7 @@ from decentralized.data.readers.published import explain_file_errors, find_folde
 from decentralized.data.tasks.classification import Classification
 from decentralized.utils.errors import MissingPackage, UsageError
 from decentralized.utils.process.notes import Note, NoteKind
-from decentralized.utils.registry import DATASETS, is_published_data, load, spell_dataset
+from decentralized.utils.registry import DATASETS, call_extra, is_published_data, load, spell_dataset
 from decentralized.utils.user_code import is_own
 
 EMBEDDED = {"air": Path(__file__).parent / "air"}  # what the package brings along
@@ -279,9 +278,7 @@ def _dataset(name: str, arrays: Arrays, fingerprint: dict[str, Any], is_unscaled
         arrays = replace(arrays, reading=reading | {"is_unscaled": True})
         mean_C, std_C = torch.zeros_like(mean_C), torch.ones_like(std_C)
     elif arrays.reading.get("is_robust"):
-        from decentralized.data.columns.encoding import find_scaling  # loads pandas
-
-        mean_C, std_C = find_scaling(arrays.reading)
+        mean_C, std_C = call_extra("scale_columns", arrays.reading)
     return Dataset(
         **vars(arrays), name=name, mean_C=mean_C, std_C=std_C, fingerprint=fingerprint, fitting_flags=fitting_flags
     )

@@ -15,7 +15,7 @@ from decentralized.data.core.arrays import Arrays, Copies
 from decentralized.data.core.digests import digest_samples
 from decentralized.data.core.file_search import listed
 from decentralized.data.core.near_copies import NEIGHBOURS, group_images
-from decentralized.data.tasks.language import NOTHING, Language
+from decentralized.data.tasks.task import NOTHING
 from decentralized.utils.process.notes import Note, NoteKind
 
 FEW_CROWDED = 0.05  # share of the test images in crowds that is not worth a note
@@ -36,7 +36,7 @@ def find_copies(dataset: Arrays, progress: bool = False) -> Copies:
 
     parts = [dataset.inputs_n, dataset.test_inputs_m]
     digest_k = np.concatenate([digest_samples(part) for part in parts])
-    if isinstance(dataset.task, Language):  # many texts end alike, so a piece that is mostly empty is no copy
+    if dataset.task.per_position:  # many texts end alike, so a piece that is mostly empty is no copy
         targets_kT = torch.cat([dataset.targets_n, dataset.test_targets_m])
         is_full_k = 2 * (targets_kT != NOTHING).sum(1) > targets_kT.shape[1]
         digest_k = np.where(is_full_k.numpy(), digest_k, np.arange(n + m))

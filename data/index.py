@@ -39,14 +39,14 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from decentralized.data.core.file_search import displayable
-from decentralized.data.preparation.folder_command import LeftOut, given_folder, in_threads, parser_of, run, say
+from decentralized.extras.image_collections.folder_command import LeftOut, given_folder, in_threads, parser_of, run, say
 from decentralized.utils.config.parser import Parser
 from decentralized.utils.errors import UsageError, unknown_name
 from decentralized.utils.process.command import command, leave
 from decentralized.utils.process.progress import bar
 
 if TYPE_CHECKING:
-    from decentralized.data.preparation.chest_xrays import Entry, Listing
+    from decentralized.extras.image_collections.chest_xrays import Entry, Listing
 
 LAYOUTS = ("auto", "folders", "nih", "chexpert", "mimic")
 FRACTIONS = {"val": 0.1, "test": 0.2}  # of the patients, unless asked for others
@@ -109,9 +109,10 @@ def _parser() -> Parser:
 
 def index(arguments: argparse.Namespace) -> int:
     """From the arguments to the table."""
-    from decentralized.data.labelling.manifest_table import MANIFEST, write_table
-    from decentralized.data.preparation.chest_xrays import Listing
-    from decentralized.data.preparation.patient_split import split
+    from decentralized.data.labelling.sample_list import MANIFEST
+    from decentralized.extras.file_tables.manifest_table import write_table
+    from decentralized.extras.image_collections.chest_xrays import Listing
+    from decentralized.extras.image_collections.patient_split import split
 
     folder = given_folder(arguments.folder)
     out = Path(os.path.expanduser(arguments.out)) if arguments.out else folder / MANIFEST
@@ -144,7 +145,7 @@ def index(arguments: argparse.Namespace) -> int:
 
 def _readers() -> dict[str, tuple[Callable, Callable]]:
     """Of each layout with tables: whether it is there, and its reader."""
-    from decentralized.data.preparation import chest_xrays as tables
+    from decentralized.extras.image_collections import chest_xrays as tables
 
     return {
         "nih": (tables.has_nih, tables.read_nih),
@@ -187,7 +188,7 @@ def read_class_folders(listing: Listing, left_out: LeftOut) -> list[Entry]:
     """<class>/..., or <part>/<class>/... where one of the folders is called train."""
     from decentralized.data.labelling.part_names import name_all_parts
     from decentralized.data.labelling.sample_list import PARTS
-    from decentralized.data.preparation.chest_xrays import Entry
+    from decentralized.extras.image_collections.chest_xrays import Entry
 
     places = [file.split(os.sep)[:-1] for file in listing.pictures]
     while places and all(len(place) > 1 for place in places) and len({place[0] for place in places}) == 1:
@@ -381,7 +382,7 @@ def _learnable(layout: str, rows: list[Indexed], left_out: LeftOut) -> list[Inde
 
 
 def _cells(row: Indexed) -> tuple[str | int, ...]:
-    """As COLUMNS of :mod:`data.labelling.manifest` has them."""
+    """As COLUMNS of :mod:`extras.file_tables.manifest` has them."""
     labels = "|".join([*row.entry.labels, *(f"?{label}" for label in row.entry.unknown)])
     return row.entry.file, labels, row.entry.group, row.part, row.sha256, row.width, row.height
 

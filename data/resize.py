@@ -32,7 +32,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from decentralized.data.core.file_search import displayable
-from decentralized.data.preparation.folder_command import LeftOut, given_folder, in_threads, parser_of, run, say
+from decentralized.extras.image_collections.folder_command import LeftOut, given_folder, in_threads, parser_of, run, say
 from decentralized.utils.config.parser import Parser
 from decentralized.utils.errors import UsageError
 from decentralized.utils.files import HALF_WRITTEN, check_text
@@ -274,7 +274,8 @@ class _Table:
     @classmethod
     def of(cls, folder: Path) -> _Table:
         """Read it. Raises UsageError where it is damaged, or names what lies elsewhere."""
-        from decentralized.data.labelling.manifest_table import MANIFEST, checked_rows, manifest_of
+        from decentralized.data.labelling.sample_list import MANIFEST
+        from decentralized.extras.file_tables.manifest_table import checked_rows, manifest_of
 
         if not os.path.lexists(folder / MANIFEST):
             return cls([], [])
@@ -296,7 +297,8 @@ class _Table:
 
     def write(self, out: Path, targets: dict[str, str], stored: dict[str, Stored], left_out: LeftOut) -> None:
         """The table of what is stored."""
-        from decentralized.data.labelling.manifest_table import MANIFEST, write_table
+        from decentralized.data.labelling.sample_list import MANIFEST
+        from decentralized.extras.file_tables.manifest_table import write_table
 
         rows = []
         for row in self.rows:

@@ -24,12 +24,11 @@ import argparse
 from pathlib import Path
 
 from decentralized.flag_check import read_label_flags
+from decentralized.labels.checked_samples import can_refit
 from decentralized.labels.record_store import load_record
-from decentralized.labels.refit.checked_judgement import can_refit
 from decentralized.pruning.jobs.cleaned_run import count_suspects
 from decentralized.pruning.jobs.correcting import publish_check
 from decentralized.pruning.jobs.publishing import publish_report
-from decentralized.pruning.outputs.judge_advice import advise_judge_network
 from decentralized.pruning.outputs.removal_reasons import publish_checked_data
 from decentralized.scoring.stage1 import open_finished_run
 from decentralized.storage.cleaned_files import find_latest
@@ -43,6 +42,7 @@ from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.progress import say
 from decentralized.utils.process.shell_words import quote_word
+from decentralized.utils.registry import call_extra
 from decentralized.utils.user_code import allow_all, is_own
 
 PASSED_ON = ("dataset_path", "check_with", "checked_labels", "device")  # flags that main_pruned.py has too
@@ -89,8 +89,9 @@ def check_stage(stage: Path, asked: argparse.Namespace) -> None:
             print(f"to train again with the corrected labels: python main_pruned.py {flags} --wrong_labels relabel")
         else:
             print(f"to train again without them: python main_pruned.py {flags} --wrong_labels drop (or relabel)")
-    for line in advise_judge_network(run, check):
-        print(line)
+    if check.judge:
+        for line in call_extra("advise_judge_network", run, check):
+            print(line)
 
 if __name__ == "__main__":
     leave(main())

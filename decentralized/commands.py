@@ -10,35 +10,43 @@ from decentralized import __version__
 from decentralized.utils.errors import UsageError, refusal, unknown_name
 from decentralized.utils.process.command import begin, in_notebook
 
-COMMANDS = {  # the module whose ``main`` it is, and what it does
+# For each command, the module whose ``main`` it is, and what it does.
+EXPERIMENT = {
     "train": ("main", "train workers without a server (python main.py)"),
-    "check_labels": ("check_labels", "find the wrong labels in the data of a finished run"),
     "prune": ("main_pruned", "score the training samples, prune, retrain and audit (python main_pruned.py)"),
-    "predict": ("training.predict", "apply a trained model to new images, audio, texts, tables or time series"),
-    "export": ("training.export", "write a trained model as ONNX, or as a folder for transformers"),
+    "check_labels": ("check_labels", "find the wrong labels in the data of a finished run"),
     "grid": ("training.grid", "train a run for every combination of several flag values"),
     "runs": ("visualization.runs", "list the runs in a folder as a table"),
     "samples": ("visualization.samples", "list the training samples that helped or harmed most"),
     "plot": ("visualization.plot_command", "draw the plots of runs again, or compare several runs"),
     "report": ("visualization.report.__main__", "write the report of a run again"),
+    "cache": ("data.cache_command", "show the size of the cache of decoded data and features, or empty it"),
+}
+EXTRAS = {
+    "predict": ("training.predict", "apply a trained model to new images, audio, texts, tables or time series"),
+    "export": ("training.export", "write a trained model as ONNX, or as a folder for transformers"),
     "index": ("data.index", "write manifest.csv, a table of the labels and the train/test split of a folder of images"),
     "resize": ("data.resize", "make a smaller copy of a folder of images"),
-    "cache": ("data.cache_command", "show the size of the cache of decoded data and features, or empty it"),
     "job": ("training.job", "compute job files on another machine"),
+}
+APPLICATIONS = {
     "peers": ("peers.__main__", "train with other owners, each on its own machine and with its own data"),
     "valuation": ("valuation.__main__", "estimate what the data of each owner are worth"),
     "homogeneous": ("homogeneous.__main__", "learn which worker should train a model next"),
     "ledger": ("ledger.__main__", "make keys, verify a signed ledger, settle disputes and pay rewards"),
 }
+COMMANDS = EXPERIMENT | EXTRAS | APPLICATIONS
 CHECKED_EARLY = ("train", "prune", "check_labels")
 
 
 def list_commands() -> str:
     """Return the help: a line for each command."""
     width = max(map(len, COMMANDS))
-    lines = [f"  {name:{width}}  {what}" for name, (_, what) in COMMANDS.items()]
+    lines = []
+    for title, commands in {"the experiment": EXPERIMENT, "extras": EXTRAS, "applications": APPLICATIONS}.items():
+        lines += [f"{title}:", *(f"  {name:{width}}  {what}" for name, (_, what) in commands.items()), ""]
     end = "'decentralized COMMAND --help' lists the flags of a command. 'python -m decentralized' does the same."
-    return "\n".join(["usage: decentralized COMMAND [--flag value ...]", "", *lines, "", end])
+    return "\n".join(["usage: decentralized COMMAND [--flag value ...]", "", *lines, end])
 
 
 def main() -> int:

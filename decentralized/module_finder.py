@@ -19,9 +19,9 @@ if TYPE_CHECKING:  # these take longer to load than the rest of the package
 
 PACKAGE = "decentralized"
 TOP_LEVEL = {
-    "attribution", "benchmarks", "communication", "data", "experiments", "federated", "homogeneous", "labels", "ledger",
-    "main", "main_pruned", "networks", "peers", "pruning", "scoring", "storage", "training", "utils", "valuation",
-    "visualization", "workers",
+    "attribution", "benchmarks", "communication", "data", "experiments", "extras", "federated", "homogeneous", "labels",
+    "ledger", "main", "main_pruned", "networks", "peers", "pruning", "scoring", "storage", "training", "utils",
+    "valuation", "visualization", "workers",
 }  # fmt: skip
 LINKED = {f"{PACKAGE}.{name}" for name in TOP_LEVEL}
 

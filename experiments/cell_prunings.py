@@ -12,12 +12,11 @@ from typing import Any
 import numpy as np
 import torch
 
-from decentralized.data.checked.checked_reading import OF_USERS
 from decentralized.experiments.cell_work import describe_stage
 from decentralized.labels.checked_run import prepare_check
+from decentralized.labels.checked_samples import has_picked_checks
 from decentralized.labels.label_listing import list_caveats
 from decentralized.labels.record_store import load_record
-from decentralized.labels.refit.picked_checks import has_picked_checks
 from decentralized.pruning.choosing.kept_samples import describe_unsound, list_unsound, select_stage2
 from decentralized.pruning.choosing.ties import describe_ties
 from decentralized.pruning.jobs.prune import check_ratios
@@ -60,13 +59,12 @@ from decentralized.storage.sentences import FIRST_TRAINING
 from decentralized.training.core.data_split import load_data, resolve_workers
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.measuring.guessing import is_guessing
-from decentralized.training.storage.added_checks import separate_added_checks
-from decentralized.training.storage.resolve import find_pruning_folder
+from decentralized.training.storage.resolve import find_pruning_folder, separate_added_checks
 from decentralized.training.storage.run_folder import lock_run_folder
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.progress import say, say_once, within
-from decentralized.utils.registry import AUTO, EXACT_METHOD, RANDOM_SCORES, Share, get_selection_entry
+from decentralized.utils.registry import AUTO, EXACT_METHOD, OF_USERS, RANDOM_SCORES, Share, get_selection_entry
 from decentralized.utils.user_code import allow_all, is_own
 from decentralized.visualization.experiment_results import ALL, STAGE1, name_column
 

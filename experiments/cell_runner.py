@@ -23,6 +23,7 @@ from decentralized.utils.config.parser import read_flags
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.command import explain_interrupt, refuse_without_memory, restore_settings
 from decentralized.utils.process.progress import bar, within
+from decentralized.utils.registry import call_extra
 
 RunCell = Callable[[Any], Any]  # gets the configuration of a cell, and returns what JSON can hold
 
@@ -47,13 +48,11 @@ def try_cells(cells: Sequence[Cell], run_cell: RunCell) -> tuple[dict[str, Any],
     is_single = len(cells) == 1 and not cluster  # its own bars say all
     with bar(len(cells), "all runs", "run", config.quiet or is_single) as ticks:
         if cluster:
-            from decentralized.training.remote.cluster import texts
-
             tasks = [json.dumps(_elsewhere(cell)) for cell in cells]
             work = functools.partial(run_text, run_cell, type(config))
             memory_gb = estimate_gigabytes(cells) if cluster.startswith("slurm:") else 0
             death = json.dumps({"error": "its process died, possibly out of memory", "warnings": []})
-            for k, text in texts(cluster, tasks, work, memory_gb, death):
+            for k, text in call_extra("run_on_cluster", cluster, tasks, work, memory_gb, death):
                 answer = json.loads(text)
                 for warning in answer["warnings"]:
                     warnings.warn(warning, stacklevel=2)

@@ -14,8 +14,7 @@
     misfiled_batches.py     classes: many samples of one class with the label of one other
     equal_samples.py        equal samples with different labels
     value_outliers.py       regression: which targets are far from the prediction
-    refit/                  the check with --checked_labels
-    pretrained_judge.py     --check_with: the same checks on the features of a frozen network
+    checked_samples.py      what any check does with --checked_labels
     label_listing.py        the record as a table and in words
     earlier_corrections.py  the corrections that a second review must keep
     label_results.py        the files that hold the ranking; review_images.py: their pictures
@@ -23,6 +22,6 @@
     pruning_doubts.py       what selections derive from the record
     margins.py              the mean margin of each sample, for --selection ccs
 
-Only model_outputs.py and refit/ read inputs, for which an owner needs its own samples and the models. The
+Only model_outputs.py reads inputs, for which an owner needs its own samples and the models. The
 others fit a few numbers by sums over samples. docs/manual/wrong-labels.md describes the method.
 """

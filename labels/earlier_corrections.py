@@ -14,9 +14,9 @@ from typing import Any
 import numpy as np
 import pandas as pd
 
-from decentralized.data.corrections.correction_file import BY_MODEL
 from decentralized.labels.label_listing import format_cell, name_labels, tabulate_labels
 from decentralized.labels.sample_record import TEST, SampleRecord
+from decentralized.storage.cleaned_columns import BY_MODEL
 
 
 def tabulate_for_review(

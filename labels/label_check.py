@@ -35,18 +35,10 @@ from scipy.special import softmax
 from decentralized.data.tasks.task import Task
 from decentralized.labels import model_outputs
 from decentralized.labels.checked_run import SHORT_TRAINING, CheckedRun, prepare_check
+from decentralized.labels.checked_samples import can_refit, clear_doubts, find_checked, set_picked_aside
 from decentralized.labels.equal_samples import find_conflicts, settle_conflicts
 from decentralized.labels.label_noise import Judgement, judge_classes, judge_findings
 from decentralized.labels.one_fit import judge_by_one_fit
-from decentralized.labels.refit.checked_correction import has_pairs
-from decentralized.labels.refit.checked_judgement import (
-    can_refit,
-    clear_doubts,
-    find_checked,
-    judge_by_checked,
-    list_cheap_labels,
-)
-from decentralized.labels.refit.picked_checks import set_picked_aside
 from decentralized.labels.related_samples import count_seen_tests
 from decentralized.labels.sample_record import TRAIN, VAL, Rule, SampleRecord
 from decentralized.labels.value_outliers import judge_values
@@ -55,6 +47,7 @@ from decentralized.storage.stopwatch import CHOOSING, count_time
 from decentralized.training.core.new_labels import KINDS, view_labels
 from decentralized.training.core.prepared_job import Job
 from decentralized.utils.errors import UsageError
+from decentralized.utils.registry import call_extra
 
 FEWEST_SAMPLES = 20
 FEWEST_IN_TEAM = 10  # of an owner, where the other owners tell how good the model is
@@ -162,7 +155,8 @@ def judge_together(
 
     needs_evidence = rule == Rule.ESTIMATED_MISTAKES
     second_check = judge_unchecked if needs_evidence else None
-    judgement, counts = judge_by_checked(run, outputs_SmC, record.labels_m, find_trained(record), second_check)
+    is_trained_m = find_trained(record)
+    judgement, counts = call_extra("judge_by_checked", run, outputs_SmC, record.labels_m, is_trained_m, second_check)
     record = dataclasses.replace(record, judgement=judgement, wrong_counts=counts, has_check=True)
     return add_margins(record, outputs_SmC)
 
@@ -181,7 +175,7 @@ def choose_rule(job: Job, may_refit: bool = True) -> Rule:
         return Rule.OUTLIER
     if not (may_refit and can_refit(job)):  # it takes ten checked validation samples
         return Rule.NOISE_RATES
-    if has_pairs(list_cheap_labels(job)):  # ten have a cheap label too, and no flag has changed training labels
+    if call_extra("can_count_mistakes", job):
         return Rule.COUNTED_MISTAKES
     return Rule.ESTIMATED_MISTAKES
 

@@ -19,9 +19,9 @@ from decentralized.data.core.file_search import listed
 from decentralized.data.display import describe_inputs
 from decentralized.data.tasks.task import Task
 from decentralized.labels.checked_run import has_photographs
+from decentralized.labels.checked_samples import FEWEST_TO_REFIT, can_refit, find_checked
 from decentralized.labels.label_check import has_rows
 from decentralized.labels.misfiled_batches import Batch
-from decentralized.labels.refit.checked_judgement import FEWEST_TO_REFIT, can_refit, find_checked, find_spared
 from decentralized.labels.sample_record import PARTS, TEST, VAL, Rule, SampleRecord, WrongCounts
 from decentralized.storage.formats import FORMAT
 from decentralized.storage.pruning_sentences import (
@@ -32,7 +32,7 @@ from decentralized.storage.pruning_sentences import (
     spell_method,
 )
 from decentralized.training.core.prepared_job import Job
-from decentralized.utils.registry import AUTO, Share
+from decentralized.utils.registry import AUTO, Share, call_extra
 from decentralized.utils.statistics import measure_detection
 from decentralized.utils.wording import count_noun
 
@@ -308,7 +308,7 @@ def describe_wrong_counts(counts: WrongCounts) -> str:
 
 def describe_spared(job: Job) -> str:
     """Return which training labels are not judged, because the checked validation samples lack their classes."""
-    labels = job.dataset.targets_n[job.train_ids[find_spared(job)]].tolist() if can_refit(job) else []
+    labels = job.dataset.targets_n[job.train_ids[call_extra("find_spared", job)]].tolist() if can_refit(job) else []
     if not labels:
         return ""
     names = [job.dataset.task.names[c] for c in sorted(set(labels))]

@@ -9,12 +9,12 @@ from urllib.parse import quote
 
 import pandas as pd
 
-from decentralized.data.corrections.correction_file import BY_MODEL
 from decentralized.data.display import describe_inputs
 from decentralized.labels.earlier_corrections import list_corrections
 from decentralized.labels.label_listing import RECORDED, format_cell, record_check
 from decentralized.labels.review_images import locate_images, read_shown_samples
 from decentralized.labels.sample_record import SampleRecord
+from decentralized.storage.cleaned_columns import BY_MODEL
 from decentralized.storage.cleaned_files import write_sparing_edits
 from decentralized.storage.folder_reader import RunFolder
 from decentralized.storage.run_files import write_json

@@ -18,12 +18,11 @@ import torch
 
 from decentralized.attribution.harm import Harm
 from decentralized.labels.checked_run import prepare_check
+from decentralized.labels.checked_samples import mark_as_picked
 from decentralized.labels.label_check import add_test_verdicts, check_labels, list_samples
 from decentralized.labels.label_listing import describe_counts, describe_rules
 from decentralized.labels.label_noise import Judgement
 from decentralized.labels.misfiled_batches import Batch
-from decentralized.labels.pretrained_judge import check_with_network
-from decentralized.labels.refit.picked_checks import mark_as_picked
 from decentralized.labels.sample_record import TEST, JudgeResult, SampleRecord, WrongCounts
 from decentralized.scoring.score_cache import must_renew
 from decentralized.scoring.stage1 import FinishedRun
@@ -33,7 +32,7 @@ from decentralized.storage.tensor_files import read_tensors, write_tensors
 from decentralized.utils.config.pruning_flags import KnownJudge
 from decentralized.utils.digest import digest_json
 from decentralized.utils.errors import UsageError
-from decentralized.utils.registry import is_published_data
+from decentralized.utils.registry import call_extra, is_published_data
 
 Parts = dict[str, dict[str, Any]]  # the fields of each part: arrays, or what JSON holds
 
@@ -44,7 +43,9 @@ def load_record(run: FinishedRun, is_pruning: bool = False) -> SampleRecord:
     if must_renew(run, "label check"):
         record = replace(record, has_check=False)
     if name := run.config.check_with:
-        return report_counts(record) if record.has_check else store_check(run, check_with_network(record.run, name))
+        if record.has_check:
+            return report_counts(record)
+        return store_check(run, call_extra("check_with_judge", record.run, name))
     failures: list[str] = run.job.once("failed label checks", list)  # not stored: the next command may have more memory
     if is_pruning and failures:
         return replace(record, failure=failures[0])

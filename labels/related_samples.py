@@ -16,7 +16,7 @@ import pandas as pd
 import torch
 from torch import Tensor
 
-from decentralized.data.checked.checked_parts import list_groups
+from decentralized.data.core.sample_groups import list_groups
 from decentralized.labels.similar_images import MOST_OF_LABEL, group_similar_images
 from decentralized.training.core.prepared_job import Job
 

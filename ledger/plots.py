@@ -15,10 +15,6 @@ from decentralized.storage.run_files import PathLike, read_record
 from decentralized.visualization.drawing.style import BLUE, GREY, RED, save, style
 
 MOST_NAMED = 40  # bars that have room for a number
-PICTURES = {  # by the name of the file: the section of the report, and what it shows
-    "payout": ("Payments", "Influence of each worker's data, and its payment"),
-}
-
 
 def plot_payout(folder: PathLike, wrong_N: Sequence[float] = ()) -> Path:
     """payout.png beside payout.json. ``wrong_N``: the share of each worker's labels that are known to be wrong (of a

@@ -4,9 +4,7 @@ from __future__ import annotations
 
 import importlib
 
-from decentralized.utils.registry import NETWORKS, PRETRAINED, load
-
-ANY_SHAPE = (3, 224, 224)  # what a processor gives does not depend on what it gets
+from decentralized.utils.registry import NETWORKS, PRETRAINED, call_extra, load
 
 
 def read_input_size(name: str) -> int | None:
@@ -21,7 +19,7 @@ def read_input_size(name: str) -> int | None:
     if library == "timm":
         return read_timm_size(name_in_library)
     if library == "hf":
-        return read_hub_size(name_in_library)
+        return call_extra("read_hub_size", name_in_library)
     return None
 
 
@@ -47,16 +45,3 @@ def read_timm_size(name: str) -> int | None:
     """Return the size that timm records for these weights."""
     settings = importlib.import_module("timm").get_pretrained_cfg(name)
     return None if settings is None else int(max(settings.input_size[1:]))
-
-
-def read_hub_size(name: str) -> int:
-    """Return the size of the images that the processor of a network on the hub, or in a folder, gives."""
-    from decentralized.networks.architectures.hub_settings import read_processor
-    from decentralized.networks.architectures.hub_weights import Source
-    from decentralized.utils.hub import ask_hub
-
-    owner = Source.open(name).find_owner("preprocessor_config.json")
-    processors = importlib.import_module("transformers").AutoImageProcessor
-    processor = ask_hub(owner, lambda: processors.from_pretrained(owner, trust_remote_code=False))
-    _, _, height, width = ask_hub(owner, lambda: read_processor(processor, ANY_SHAPE)).crop
-    return int(max(height, width))

@@ -7,14 +7,15 @@ images. Where that layer is loaded, the model's ``pixels`` give the mean and dev
 from __future__ import annotations
 
 import errno
+from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
 import torch
 from torch import Tensor, nn
 
-from decentralized.networks.architectures.hub_weights import digest_published
 from decentralized.networks.architectures.states import load_state, update_names
+from decentralized.utils.digest import digest_json, digest_tensors
 from decentralized.utils.errors import UsageError
 
 UNWRITABLE = (errno.EROFS, errno.ENOSPC, errno.ENOTDIR)
@@ -93,3 +94,10 @@ def load_pretrained(model: Any, torchvision_name: str, head_name: str) -> None:
         if stem.in_channels != len(expected.mean):
             model.pixels = tuple((sum(values) / len(values),) * stem.in_channels for values in model.pixels)
     model.published = {"revision": None, "digest": digest_published(fitting, getattr(model, "pixels", None))}
+
+
+def digest_published(tensors: Mapping[str, Tensor], settings: Any = None) -> str:
+    """Return the digest of published tensors and settings. Names do not count: versions of a library differ in them."""
+    distinct = {(tensor.data_ptr(), tensor.shape): tensor for tensor in tensors.values() if tensor.is_floating_point()}
+    digests = {digest_tensors({"": tensor.detach()}) for tensor in distinct.values()}
+    return digest_json({"tensors": sorted(digests), "settings": settings})

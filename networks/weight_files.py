@@ -28,7 +28,7 @@ TABLE_GATES = {"gate_F": "mlp_table", "input_gate_F": "mlp_wide"}  # a parameter
 WRAPPER = "network."  # what a module of this project calls the one within it
 COMPILED = "_orig_mod."  # and what torch.compile calls it
 BASE_LAYER, LORA_A, LORA_B = ".base_layer.", ".lora_A.default.weight", ".lora_B.default.weight"  # as peft has them
-LORA_SCALE = 2  # lora_alpha / rank: networks/lora.py
+LORA_SCALE = 2  # lora_alpha / rank: extras/hub/lora.py
 
 
 def copy_weights(

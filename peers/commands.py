@@ -11,6 +11,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from decentralized.extras.hub.hub_files import stay_offline
 from decentralized.peers.cleaning import clean_folder
 from decentralized.peers.links.owner_keys import Key, make_key, read_card, read_key
 from decentralized.peers.owner_folder import OTHER_USERS, keep_warnings
@@ -22,7 +23,6 @@ from decentralized.utils.args import Config
 from decentralized.utils.config.fields import check_run_name
 from decentralized.utils.errors import UsageError, show_text
 from decentralized.utils.files import make_flushed_folder
-from decentralized.utils.hub import stay_offline
 from decentralized.utils.process.command import explain_interrupt
 from decentralized.utils.process.progress import say
 from decentralized.utils.process.shell_words import join_words, quote_word
@@ -154,9 +154,9 @@ def check_owner(asked: Namespace) -> None:
     if team.terms.privacy is not None:
         check_private_owner(team, choices, asked)
         return
+    from decentralized.extras.tables.described_columns import say_columns
     from decentralized.peers import disclosure
     from decentralized.peers.owner_run import read_owner
-    from decentralized.training.storage.described_columns import say_columns
 
     if asked.offline:
         name = find_returning_owner(team, asked)

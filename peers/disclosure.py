@@ -10,8 +10,8 @@ from pathlib import Path
 from scipy import sparse
 
 from decentralized.communication.linear_round import Line
-from decentralized.data.columns.cell_counts import SHORT
 from decentralized.data.core.file_search import listed
+from decentralized.extras.tables.columns.cell_counts import SHORT
 from decentralized.peers.agreement.common_columns import describe_often, list_headings, list_own_categories
 from decentralized.peers.agreement.common_samples import TASKS
 from decentralized.peers.agreement.larger_owners import list_guesses

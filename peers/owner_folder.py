@@ -11,12 +11,12 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
+from decentralized.extras.hub.hub_files import HubError
 from decentralized.peers.owner_state import OwnerState, read_state
 from decentralized.storage.checked_json import Record, read_json
 from decentralized.storage.run_files import write_json
 from decentralized.utils.errors import UsageError
 from decentralized.utils.files import flush_folder, make_flushed_folder
-from decentralized.utils.hub import HubError
 from decentralized.utils.process.lock import locked
 
 JOURNAL = "journal"  # the names of two folders in it

@@ -17,6 +17,8 @@ from typing import TypeVar
 import numpy as np
 from torch import Tensor
 
+from decentralized.extras.judge.judge_features import check_judged_data
+from decentralized.extras.judge.known_judges import find_entry
 from decentralized.labels.checked_run import has_photographs
 from decentralized.labels.label_check import judge_in_two_fits
 from decentralized.labels.sample_record import SampleRecord
@@ -64,8 +66,6 @@ from decentralized.peers.pruning.validation_folds import (
 )
 from decentralized.peers.upgrade import sums_further_checks
 from decentralized.pruning.rules.kept_counts import describe_true_share
-from decentralized.scoring.judge_features import check_judged_data
-from decentralized.scoring.known_judges import find_entry
 from decentralized.storage.checked_json import Record, read_json
 from decentralized.storage.folder_reader import RunFolder
 from decentralized.storage.formats import FORMAT

@@ -15,7 +15,9 @@ from pathlib import Path
 from typing import Any, cast
 
 import decentralized
-from decentralized.labels.refit.picked_checks import has_picked_checks
+from decentralized.extras.simple_models.simple_comparison import add_simple_models
+from decentralized.extras.tables.described_columns import write_columns
+from decentralized.labels.checked_samples import has_picked_checks
 from decentralized.peers import disclosure
 from decentralized.peers.agreement.own_samples import OwnSamples, read_own_samples
 from decentralized.peers.agreement.previous_run import find_old_parts, name_digest_file, store_old_parts, write_digests
@@ -47,11 +49,10 @@ from decentralized.storage.folder_reader import RunFolder
 from decentralized.storage.provenance import provenance
 from decentralized.storage.run_files import read_json, read_result, write_json
 from decentralized.storage.tensor_files import Unfinished
-from decentralized.training.measuring.final_result import add_simple_models, write_model
+from decentralized.training.measuring.final_result import write_model
 from decentralized.training.measuring.observers import check_logs
 from decentralized.training.measuring.run_end import FinalModels
 from decentralized.training.protocols import check_differentiable, find_derivative_obstacle, load_protocol
-from decentralized.training.storage.described_columns import write_columns
 from decentralized.training.trainer import Trainer
 from decentralized.utils.args import Config
 from decentralized.utils.config.from_record import locate_copy
@@ -337,7 +338,8 @@ class OwnerRun:
     def train(self) -> None:
         """Make the remaining rounds, finish with the others, and write the results, unless all that is done."""
         if self._has_ended():
-            add_simple_models(self.job, self.run.stage1.path)
+            if self.job.config.all_simple_models:
+                add_simple_models(self.job, self.run.stage1.path)
             return
         trainer = self._make_trainer()
         with trainer.open():

@@ -21,6 +21,7 @@ from typing import Any
 import numpy as np
 from torch import Tensor
 
+from decentralized.extras.simple_models.simple_comparison import add_simple_models
 from decentralized.networks.model_files import read_model_file
 from decentralized.peers.exchange.greeting import compare_run_names, greet_owners
 from decentralized.peers.exchange.journal import Journal
@@ -52,7 +53,6 @@ from decentralized.peers.upgrade import list_private_notes, mention_older_versio
 from decentralized.storage.folder_reader import RunFolder
 from decentralized.storage.run_files import write_json
 from decentralized.training.core.prepared_job import Job
-from decentralized.training.measuring.final_result import add_simple_models
 from decentralized.utils.args import Config
 from decentralized.utils.errors import UsageError, check_installed, show_text
 from decentralized.utils.process.notes import NoteKind, get_fact, get_kind
@@ -260,7 +260,8 @@ def finish_owner(team: Team, state: OwnerState, own: OwnFeatures, outcome: Outco
     if not own.has_local_results:
         return
     if run.stage1.is_finished:
-        add_simple_models(attach_samples(outcome.job, own, post), run.stage1.path)
+        if outcome.job.config.all_simple_models:
+            add_simple_models(attach_samples(outcome.job, own, post), run.stage1.path)
         return
     team_result = {
         "owner": state.owner,

@@ -17,6 +17,8 @@ from pathlib import Path
 import torch
 from torch import Tensor
 
+from decentralized.extras.personal.all_owners import make_personal_models, wants_personal_models
+from decentralized.extras.personal.owners import Owner
 from decentralized.peers.agreement.own_samples import KINDS
 from decentralized.peers.agreement.previous_run import name_digest_file, write_digests
 from decentralized.peers.exchange.masked_rounds import MaskedFleet
@@ -33,8 +35,6 @@ from decentralized.peers.team_file import Team
 from decentralized.storage.folder_reader import RunFolder
 from decentralized.training.measuring.final_result import write_model
 from decentralized.training.measuring.round_losses import list_mean_loss
-from decentralized.training.personal.all_owners import make_personal_models, wants_personal_models
-from decentralized.training.personal.owners import Owner
 from decentralized.training.protocols import find_derivative_obstacle, load_protocol
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.progress import bar, say

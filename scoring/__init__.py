@@ -1,2 +1,2 @@
-"""Score the training samples of a run, audit the scores, and explain predictions. The formulas of the methods are in
-`attribution`, and pruning is in `pruning`."""
+"""Score the training samples of a run, and audit the scores. The formulas of the methods are in `attribution`, and
+pruning is in `pruning`."""

@@ -18,7 +18,6 @@ from decentralized.attribution import kfac
 from decentralized.attribution.kfac import Batches, Loss, Resources
 from decentralized.attribution.method import Limits, Memory, Method, Options
 from decentralized.data.core.batches import Samples
-from decentralized.data.tasks.language import Language
 from decentralized.scoring.averaged_models import read_models, space_rounds
 from decentralized.scoring.recorded_run import RecordedRun
 from decentralized.scoring.shard_weights import are_workers_alike
@@ -81,7 +80,7 @@ def score_model(
     job.engine.layout.attach(module, model_1D[0])
     resources = Resources(limit_to_device(memory, model_1D.device), job.engine.threads, job.engine.each)
     seed = derive_seed(job.config.seed, "kfac")
-    train = train._replace(has_ignored_outputs=isinstance(job.samples.task, Language))
+    train = train._replace(has_ignored_outputs=job.samples.task.per_position)
     scores = kfac.compute_influence(module, train, queries, weights_n[train.ids], resources, progress, seed)
     return scores.new_zeros(len(scores), len(weights_n)).index_copy_(1, train.ids, scores)
 

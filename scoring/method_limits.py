@@ -194,7 +194,7 @@ def doubt_flags(
         return "the training is too long for its learning rate; use kfac, a smaller --lr or fewer --epochs"
     if not is_sgd and config.model == "gpt" and not config.weights:
         return "gpt starts from random weights; use gpt_smooth, or pretrained --weights"
-    if not is_sgd and job.dataset.task.kind == "language" and config.eps < SMALLEST_EPS:
+    if not is_sgd and job.dataset.task.per_position and config.eps < SMALLEST_EPS:
         return f"--eps {config.eps:g} is too small for a language model; use 1e-3 or more"
     is_foreign = config.model not in NETWORKS or is_of_user(NETWORKS, config.model)
     trained = sum(parameter.numel() for parameter in job.model.parameters() if parameter.requires_grad)

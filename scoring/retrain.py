@@ -25,15 +25,13 @@ from decentralized.storage.run_files import read_record, write_json
 from decentralized.training.core.data_split import split_data
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.protocols import load_protocol
-from decentralized.training.remote.cluster import completed
-from decentralized.training.remote.job_files import Recipe
 from decentralized.training.setup.build import build_on_split
-from decentralized.utils.config.fields import where
 from decentralized.utils.config.pruning_flags import check_target
 from decentralized.utils.digest import digest_json
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.progress import Progress, bar, ignored
 from decentralized.utils.random import derive_seed, permutations
+from decentralized.utils.registry import call_extra
 from decentralized.workers.evaluation import evaluate_rows
 from decentralized.workers.optimizers import state_size
 from decentralized.workers.worker_vision import Fleet
@@ -183,11 +181,12 @@ class StoredResults:
         the others here. A recipe of a ``kind`` and ``describe_work`` asks others for a fleet; ``count_as_done`` is told
         of each that they finished. ``compute_here`` gets the numbers that are missing in a fleet."""
         config = self.stage1.config
-        recipes = [Recipe.of(kind, self.stage1.job, describe_work(fleet)) for fleet in fleets]
         folder = self.stage1.folder / "jobs" / self.path.stem
-        for i, values in completed(where(config.cluster, config.cluster_options), recipes, folder, config.memory_gb):
-            self.add(fleets[i], [float(value) for value in values])
-            count_as_done(fleets[i])
+        if config.cluster or folder.is_dir():
+            works = [describe_work(fleet) for fleet in fleets]
+            for i, values in call_extra("compute_elsewhere", config, kind, self.stage1.job, works, folder):
+                self.add(fleets[i], [float(value) for value in values])
+                count_as_done(fleets[i])
         for fleet in self.list_missing(fleets):
             numbers = [number for number in fleet if number not in self.values]
             self.add(numbers, compute_here(numbers))

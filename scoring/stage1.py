@@ -23,8 +23,6 @@ from decentralized.attribution.if_variants import load_ekfac
 from decentralized.attribution.method import load_method
 from decentralized.data.display import as_plotted, describe_inputs
 from decentralized.scoring import own_methods, scoring_needs
-from decentralized.scoring.judge_features import open_network, read_full_images
-from decentralized.scoring.known_judges import recognize_judge
 from decentralized.scoring.method_limits import (
     can_follow_mixing,
     check_classes,
@@ -50,13 +48,11 @@ from decentralized.training.core.validation_set import (
     say_drawn_validation,
     warn_of_missing_classes,
 )
-from decentralized.training.measuring.final_result import add_simple_models
 from decentralized.training.protocols import load_protocol
 from decentralized.training.runner import check_packages, prepare_run
 from decentralized.training.setup.build import build
 from decentralized.training.storage import checkpoint
-from decentralized.training.storage.added_checks import separate_added_checks, trust_held_out_labels
-from decentralized.training.storage.resolve import find_pruning_folder
+from decentralized.training.storage.resolve import find_pruning_folder, separate_added_checks
 from decentralized.training.storage.run_folder import find_run_folder
 from decentralized.training.storage.same_run import CannotGoOn, check_same_network, check_same_run, check_same_training
 from decentralized.training.storage.stored_run import StoredRun, advise_other_run, read_stored_run
@@ -66,7 +62,7 @@ from decentralized.utils.config.pruning_flags import IF, PruningConfig
 from decentralized.utils.digest import digest_tensors
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.progress import bar, say, within
-from decentralized.utils.registry import INFLUENCE, Share, is_of_user
+from decentralized.utils.registry import INFLUENCE, Share, call_extra, is_of_user
 
 FEW_VALIDATION_SAMPLES = 30
 
@@ -234,10 +230,12 @@ def open_finished_run(
         check_same_training(run_dir, job)
     else:
         check_same_network(run_dir, job)
-    add_simple_models(job, run_dir)
-    config = recognize_judge(config, folder)
+    if job.config.all_simple_models:
+        call_extra("add_simple_models", job, run_dir)
+    if config.check_with:
+        config = call_extra("recognize_judge", config, folder)
     if config.has_added_checks:
-        job = trust_held_out_labels(job)
+        job = call_extra("trust_held_out_labels", job)
     check_continuation(config, job)
     final = read_final_state(run_dir, job, summary)
     job.decisions.update(final.state.get("decisions", {}))
@@ -331,7 +329,7 @@ def run_stage1(
         check_lines(select_methods(config, job), job)
         scoring_needs.check_command_memory(config, job)
         if config.check_with and config.stage == 2:  # it may fail, which must show before the training
-            open_network(config.check_with, read_full_images(job.config, job.dataset))
+            call_extra("try_judge", config.check_with, job)
 
     job = prepare_run(config, run_dir, check=check_job)
     if job is None:

@@ -81,7 +81,7 @@ def check_scorable(stage1: Stage1) -> None:
         raise UsageError("there is only one worker")
     if not load_protocol(stage1.config).has_steps:
         raise UsageError(f"IF cannot score --protocol {stage1.config.protocol}")
-    if task.kind == "language":
+    if task.per_position:
         raise UsageError("IF cannot score a language model")
     layer = head(job.model)
     blocks = 1 if task.one_class else layer.out_features

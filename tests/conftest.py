@@ -124,10 +124,10 @@ def pytest_runtest_protocol(item):
     """Switch these off for a test and for the fixtures that it sets up, unless a marker asks for them."""
     with pytest.MonkeyPatch.context() as patch:
         if not item.get_closest_marker("simple_models"):
-            name = "decentralized.training.measuring.final_result.predict_by_simple_models"
+            name = "decentralized.extras.simple_models.simple_comparison.predict_by_simple_models"
             patch.setattr(name, lambda *_, quiet, budget: {})
         if not item.get_closest_marker("personal_models"):
-            patch.setattr("decentralized.training.personal.all_owners.MADE_UNASKED", False)
+            patch.setattr("decentralized.extras.personal.all_owners.MADE_UNASKED", False)
         if not item.get_closest_marker("pixels") and not item.get_closest_marker("browser"):
             patch.setattr("matplotlib.figure.Figure.savefig", save_blank_picture)
             patch.setattr("decentralized.visualization.drawing.style.write_png", save_blank_picture)
@@ -174,7 +174,7 @@ def forked_processes(monkeypatch):
     forking = SimpleNamespace(get_context=lambda method: PROCESSES)
     monkeypatch.setattr("decentralized.benchmarks.common.multiprocessing", forking)
     monkeypatch.setattr("decentralized.benchmarks.learning.algorithms.get_context", forking.get_context)
-    monkeypatch.setattr("decentralized.training.remote.local_processes.PROCESSES", PROCESSES)
+    monkeypatch.setattr("decentralized.extras.clusters.local_processes.PROCESSES", PROCESSES)
 
 
 # --- runs that are trained once; a test that changes one takes a copy

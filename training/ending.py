@@ -1,4 +1,4 @@
-"""End a run: go back to its best round if it has looked for one, test its models, and fit personal models.
+"""End a run: go back to its best round if it has looked for one, and test its models.
 
 Legend: N workers, D floats a row.
 """
@@ -18,11 +18,8 @@ from decentralized.storage.folder_reader import RunFolder
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.measuring import best_round
 from decentralized.training.measuring.evaluation_plan import EvaluationPlan
-from decentralized.training.measuring.own_tests import save_alone_tests, save_personal_tests
 from decentralized.training.measuring.run_end import FinalModels, FinalTest, RunEnd, Totals
 from decentralized.training.participants import Participants
-from decentralized.training.personal.all_owners import make_personal_models, report_obstacle, wants_personal_models
-from decentralized.training.personal.owners import Owner, list_owners
 from decentralized.training.protocols import Round
 from decentralized.training.storage import checkpoint
 from decentralized.utils.args import Config
@@ -155,30 +152,8 @@ def _test_one_model(trainer: Trainer, model_1D: Tensor) -> FinalTest:
     return FinalTest(of_result, results, len(test_ids), len(test_ids))
 
 
-def list_personal_owners(trainer: Trainer) -> list[Owner]:
-    """Return the owners in this process who get a personal model."""
-    job, team = trainer.job, trainer.notes.get("team")
-    if not wants_personal_models(job, has_named_owners=team is not None or job.owners is not None):
-        return []
-    if not trainer.has_consensus:
-        if trainer.config.personal and trainer.lead and RunFolder(trainer.run_dir).is_stage1:
-            report_obstacle(job, "the workers have no averaged model")
-        return []
-    if team is None:
-        return list_owners(job)
-    name = team["owner"]
-    return [Owner(name, trainer.notes["owners"].index(name), torch.cat([job.train_ids, job.val_ids]))]
-
-
-def add_personal_models(trainer: Trainer) -> None:
-    """Give a finished run the personal models that it has ended without."""
-    stage = RunFolder(trainer.run_dir)
-    if trainer.participants.run_on_lead(stage.personal_path.is_dir) or not trainer.resumed:
-        return
-    if not trainer.participants.run_on_lead(stage.own_tests_path.is_file):
-        save_alone_tests(trainer.job, trainer.fleet, stage, trainer.lead)
-    if owners := list_personal_owners(trainer):
-        model_1D = trainer.model()  # all processes take part
-        if trainer.lead:
-            fits = make_personal_models(trainer.job, model_1D, owners, stage)
-            save_personal_tests(trainer.job, model_1D, owners, fits, stage)
+def may_have_personal_models(trainer: Trainer) -> bool:
+    """Return whether a run may get personal models, or has some from an earlier end, which must be replaced."""
+    job, stage = trainer.job, RunFolder(trainer.run_dir)
+    has_named_owners = job.owners is not None or "team" in trainer.notes or (stage.is_alone and len(job.shards) == 1)
+    return bool(job.config.personal) or has_named_owners or stage.personal_path.is_dir()

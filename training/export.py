@@ -23,13 +23,13 @@ from __future__ import annotations
 import argparse
 from pathlib import Path
 
+from decentralized.extras.export.model_notes import describe_privacy, takes_image_files
+from decentralized.extras.export.onnx_file import export_onnx
+from decentralized.extras.export.script_file import has_script, locate_script
+from decentralized.extras.export.transformers_folder import export_folder
+from decentralized.extras.personal.personal_files import OWNER_HELP, personalize_model
 from decentralized.storage.folder_reader import RunFolder
 from decentralized.storage.later_model import mention_later_model
-from decentralized.training.exporting.model_notes import describe_privacy, takes_image_files
-from decentralized.training.exporting.onnx_file import export_onnx
-from decentralized.training.exporting.script_file import has_script, locate_script
-from decentralized.training.exporting.transformers_folder import export_folder
-from decentralized.training.personal.personal_files import OWNER_HELP, personalize_model
 from decentralized.training.prediction.trained_model import TrainedModel, open_model
 from decentralized.utils.config.parser import Parser
 from decentralized.utils.errors import UsageError

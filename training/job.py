@@ -47,8 +47,8 @@ def main(argv: list[str]) -> None:
 def run(asked: argparse.Namespace) -> None:
     """All recipes are read before the first is run, so that what is wrong with one is said at once."""
     part = part_of(asked.part)
+    from decentralized.extras.clusters.job_files import read_recipe, result_path, result_there
     from decentralized.storage.run_files import write_json
-    from decentralized.training.remote.job_files import read_recipe, result_path, result_there
     from decentralized.utils.process.progress import bar
 
     files = recipe_files(asked.recipes)[part]
@@ -84,7 +84,7 @@ def part_of(text: str | None) -> slice:
 
 def recipe_files(names: Iterable[str]) -> list[Path]:
     """The files that are named and those in the folders that are named, each once; files of results are no recipes."""
-    from decentralized.training.remote.job_files import RESULT, recipes_in
+    from decentralized.extras.clusters.job_files import RESULT, recipes_in
     from decentralized.utils.files import check_text
 
     files: dict[Path, None] = {}

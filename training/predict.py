@@ -14,9 +14,9 @@ from __future__ import annotations
 
 import argparse
 
+from decentralized.extras.personal.personal_files import OWNER_HELP, personalize_model
 from decentralized.storage.folder_reader import RunFolder
 from decentralized.storage.later_model import mention_later_model
-from decentralized.training.personal.personal_files import OWNER_HELP, personalize_model
 from decentralized.training.prediction.trained_model import model_file, open_model
 from decentralized.utils.config.parser import Parser
 from decentralized.utils.errors import UsageError

@@ -9,7 +9,6 @@ from typing import Any
 
 from torch import Tensor
 
-from decentralized.data.display import texts_of
 from decentralized.networks.frozen_parts import list_shared_tensors
 from decentralized.networks.own_forms import has_one_logit
 from decentralized.networks.own_outputs import find_selected_output
@@ -26,7 +25,6 @@ from decentralized.training.setup.adaptation import describe_adaptation
 from decentralized.training.setup.build import describe
 from decentralized.training.setup.mixed_precision import estimate_time_factor, suggest_amp
 from decentralized.training.setup.stage_plan import in_words
-from decentralized.training.storage.described_columns import say_columns, write_columns
 from decentralized.training.storage.listed_copies import list_data_notes, say_copy_groups, write_copies
 from decentralized.training.storage.stored_corrections import store_corrections
 from decentralized.utils.args import Config
@@ -36,7 +34,7 @@ from decentralized.utils.config.origins import find_end_of_seeds, find_origins
 from decentralized.utils.config.skew_flags import is_used
 from decentralized.utils.process.notes import NoteKind, get_kind
 from decentralized.utils.process.progress import say_changes, say_once
-from decentralized.utils.registry import NETWORKS, is_of_user, is_published_data
+from decentralized.utils.registry import NETWORKS, call_extra, is_of_user, is_published_data
 from decentralized.utils.wording import count_noun, spell_list
 
 LONGEST_TEXT = 200  # letters of each sample that a run records
@@ -55,8 +53,9 @@ def write_record(job: Job, run_dir: Path, shards: Sequence[Tensor], notes: Mappi
     write_labels(run_dir, data.task.strata(data.targets_n).numpy(), data.task.stratum_names(data.targets_n))
     write_sources(run_dir, data.sources)
     if data.vocabulary:
-        write_sources(run_dir, texts_of(data, data.inputs_n, LONGEST_TEXT), RunFolder.texts_path.name)
-    write_columns(job, run_dir)
+        write_sources(run_dir, call_extra("spell_texts", data, data.inputs_n, LONGEST_TEXT), RunFolder.texts_path.name)
+    if data.description:
+        call_extra("write_columns", job, run_dir)
     write_copies(job, run_dir)
     if job.config.corrections:
         store_corrections(job.config.corrections, run_dir)
@@ -96,7 +95,8 @@ def introduce_run(job: Job, rounds: int, run_dir: Path) -> None:
             say_once("from random weights, --model squeezenet_bn learns much faster than squeezenet")
         if adaptation_line := describe_adaptation(job):
             say_once(adaptation_line)
-        say_columns(job)
+        if job.dataset.description:
+            call_extra("say_columns", job)
         announce_mirroring(job)
         suggest_augmentation(job)
         if RunFolder(run_dir).is_stage1 and (amp_line := suggest_amp(job, estimate_hours(job, rounds))):

@@ -19,7 +19,6 @@ from decentralized.storage.upgrade import read_run_config
 from decentralized.training.core.data_split import resolve_workers
 from decentralized.training.core.prepared_job import Execution, Job
 from decentralized.training.core.run_identity import announce_older_record
-from decentralized.training.measuring.final_result import add_simple_models
 from decentralized.training.measuring.observers import check_logs
 from decentralized.training.protocols import check_algorithm, load_protocol
 from decentralized.training.setup.build import build
@@ -35,6 +34,7 @@ from decentralized.utils.config.fields import marked
 from decentralized.utils.config.new_run import check_lora, check_new_run
 from decentralized.utils.errors import LEDGER, UsageError, check_installed, name_flag
 from decentralized.utils.process.progress import say_once, within
+from decentralized.utils.registry import call_extra
 from decentralized.workers.parallel import distributed
 
 C = TypeVar("C", bound=Config)
@@ -81,8 +81,8 @@ def prepare_run(
     check_same_run(run_dir, job)
     if stored.config.epochs < config.epochs:
         return lengthen_run(job, run_dir, config.epochs, config.keep_best)
-    if stored.is_finished:
-        distributed.run_on_rank_0(lambda: add_simple_models(job, run_dir))
+    if stored.is_finished and job.config.all_simple_models:
+        distributed.run_on_rank_0(lambda: call_extra("add_simple_models", job, run_dir))
     if config.personal and not distributed.run_on_rank_0(RunFolder(run_dir).personal_path.is_dir):
         return dataclasses.replace(job, config=dataclasses.replace(job.config, personal=True))  # which adds them
     return None if stored.is_finished else job

@@ -25,13 +25,81 @@ DATASETS: dict[str, Any] = {  # a reader (path, options) -> Arrays: data/dataset
     "fashionmnist": "decentralized.data.readers.published:fashionmnist",
     "kmnist": "decentralized.data.readers.published:kmnist",
     "imagefolder": "decentralized.data.readers.image_folders:imagefolder",
-    "audiofolder": "decentralized.data.readers.audio:audiofolder",
-    "elpv": "decentralized.data.readers.elpv:elpv",
-    "air": "decentralized.data.readers.time_series.windows:air",
-    "timeseries": "decentralized.data.readers.time_series.windows:timeseries",
-    "table": "decentralized.data.readers.feature_table:table",
-    "text": "decentralized.data.readers.text_dataset:text",
+    "audiofolder": "decentralized.extras.audio.audio:audiofolder",
+    "elpv": "decentralized.extras.image_collections.elpv:elpv",
+    "air": "decentralized.extras.time_series.windows:air",
+    "timeseries": "decentralized.extras.time_series.windows:timeseries",
+    "table": "decentralized.extras.tables.feature_table:table",
+    "text": "decentralized.extras.texts.text_dataset:text",
     "arrays": "decentralized.api.inputs.array_file:read_arrays",
+}
+
+SUBJECTS = {  # a subclass of utils.config.subject.Subject, for the data sets that are no images
+    "table": "decentralized.extras.tables.table_defaults:Tables",
+    "text": "decentralized.extras.texts.text_defaults:Texts",
+    "audiofolder": "decentralized.extras.audio.audio_defaults:Audio",
+    "timeseries": "decentralized.extras.time_series.series_defaults:TimeSeries",
+    "air": "decentralized.extras.time_series.series_defaults:TimeSeries",
+}
+
+# The functions of extras/ that the core calls, by call_extra. The experiment on images calls none of them.
+EXTRAS = {
+    # Tables, texts and sound, where a file or a model calls for them
+    "find_readers": "decentralized.extras.file_kinds:find_readers",
+    "read_graph_file": "decentralized.extras.tables.graph_files:read_topology_file",
+    "match_list": "decentralized.extras.corrections.sample_lists:match_list",
+    "scale_columns": "decentralized.extras.tables.columns.encoding:find_scaling",
+    "number_copied_rows": "decentralized.extras.tables.columns.related_rows:number_copied_rows",
+    "keep_columns": "decentralized.extras.tables.known_columns:keep_columns",
+    "say_columns": "decentralized.extras.tables.described_columns:say_columns",
+    "write_columns": "decentralized.extras.tables.described_columns:write_columns",
+    "describe_rows": "decentralized.extras.tables.shown_rows:describe_rows",
+    "find_given_rows": "decentralized.extras.checked.given_rows:find_given_rows",
+    "spell_texts": "decentralized.extras.texts.shown_texts:texts_of",
+    "encode_texts": "decentralized.extras.texts.text_dataset:encode_texts",
+    "keep_length": "decentralized.extras.texts.known_length:keep_length",
+    "find_ignored_padding": "decentralized.extras.texts.ignored_padding:find_ignored_padding",
+    # Tables beside images
+    "read_image_tables": "decentralized.extras.file_tables.image_tables:read_image_tables",
+    "list_rows_as_files": "decentralized.extras.file_tables.image_tables:list_rows_as_files",
+    "read_media_tables": "decentralized.extras.file_tables.media_table:read_media_tables",
+    "read_manifest": "decentralized.extras.file_tables.sample_persons:read_tied_manifest",
+    "label_by_tables": "decentralized.extras.file_tables.label_tables:label_by_tables",
+    "explain_unused_tables": "decentralized.extras.file_tables.unused_tables:explain_unused_tables",
+    "read_file_details": "decentralized.extras.file_tables.sample_details:read_file_details",
+    "tie_persons": "decentralized.extras.file_tables.sample_persons:tie_samples",
+    # --model hf:NAME and timm:NAME, and --trainable lora
+    "describe_hub_network": "decentralized.extras.hub.hugging_face:describe_network",
+    "rebuild_hub_network": "decentralized.extras.hub.hugging_face:rebuild_network",
+    "read_hub_size": "decentralized.extras.hub.hub_image_size:read_hub_size",
+    "start_new_head": "decentralized.extras.hub.new_head:start_new_head",
+    "has_timm_head": "decentralized.extras.hub.timm_heads:has_timm_head",
+    "merge_timm_heads": "decentralized.extras.hub.timm_heads:merge_heads",
+    "add_lora": "decentralized.extras.hub.lora:add_lora",
+    # --corrections, --checked_labels and --check_with
+    "correct_split": "decentralized.extras.corrections.corrected_split:apply_to_split",
+    "read_checked_data": "decentralized.extras.checked.checked_dataset:read_checked_data",
+    "are_checks_picked": "decentralized.extras.checked.refit.picked_checks:are_checks_picked",
+    "can_count_mistakes": "decentralized.extras.checked.refit.checked_judgement:can_count_mistakes",
+    "judge_by_checked": "decentralized.extras.checked.refit.checked_judgement:judge_by_checked",
+    "find_spared": "decentralized.extras.checked.refit.checked_judgement:find_spared",
+    "add_refits": "decentralized.extras.checked.refit.refitted_models:add_refits",
+    "trust_held_out_labels": "decentralized.extras.checked.added_checks:trust_held_out_labels",
+    "try_judge": "decentralized.extras.judge.judge_features:try_judge",
+    "recognize_judge": "decentralized.extras.judge.known_judges:recognize_judge",
+    "check_with_judge": "decentralized.extras.judge.pretrained_judge:check_with_network",
+    "advise_judge_network": "decentralized.extras.judge.judge_advice:advise_judge_network",
+    # After a training
+    "compare_simple_models": "decentralized.extras.simple_models.simple_comparison:compare_within_budget",
+    "add_simple_models": "decentralized.extras.simple_models.simple_comparison:add_simple_models",
+    "prepare_personal_models": "decentralized.extras.personal.after_training:prepare_personal_models",
+    "add_personal_models": "decentralized.extras.personal.after_training:add_personal_models",
+    "check_queries": "decentralized.extras.explain:check_queries",
+    "show_explanations": "decentralized.extras.explain:show_explanations",
+    # --loss and --cluster
+    "apply_loss": "decentralized.extras.chosen_loss:apply_loss",
+    "compute_elsewhere": "decentralized.extras.clusters.cluster:compute_elsewhere",
+    "run_on_cluster": "decentralized.extras.clusters.cluster:texts",
 }
 
 # Networks that torchvision has ImageNet weights for, and what torchvision calls them.
@@ -52,7 +120,6 @@ RECOGNITION = {  # (path, column with texts) -> a name of DATASETS: what --datas
     "epochs": "decentralized.training.core.data_split:count_default_epochs",  # (config)
     "start": "decentralized.training.core.start_model:name_network_of_weights",  # (config)
     "owners": "decentralized.training.core.data_split:count_owners",  # (config)
-    "columns": "decentralized.data.columns.column_file:find_flags",  # (path) -> the flags that --columns stands for
     "data": "decentralized.data.recognition:recognize",
     "fine-tuning": "decentralized.networks.weight_files:is_fine_tuned",  # (path) -> whether a fine-tuning wrote it
     "weights": "decentralized.networks.weight_files:find_table_network",  # (path) -> their network for tables
@@ -60,8 +127,8 @@ RECOGNITION = {  # (path, column with texts) -> a name of DATASETS: what --datas
 
 OBSERVERS = {  # an Observer (training/measuring/observers.py): of a package above training, or what --log names
     "ledger": "decentralized.ledger.signing.observer:LedgerObserver",
-    "tensorboard": "decentralized.training.measuring.dashboards:TensorBoard",
-    "wandb": "decentralized.training.measuring.dashboards:WeightsAndBiases",
+    "tensorboard": "decentralized.extras.dashboards:TensorBoard",
+    "wandb": "decentralized.extras.dashboards:WeightsAndBiases",
 }
 
 PICTURES = {  # what a command of training draws when it has ended; their package is above training
@@ -70,26 +137,26 @@ PICTURES = {  # what a command of training draws when it has ended; their packag
 }
 
 PREDICTIONS = {  # (TrainedModel, arguments) -> exit code: python -m training.predict, by the 'kind' in Arrays.reading
-    "images": "decentralized.training.prediction.classify:classify",
-    "audio": "decentralized.training.prediction.classify:classify",
-    "series": "decentralized.training.prediction.forecast:forecast",
-    "text": "decentralized.training.prediction.text_output:read_or_write",
-    "table": "decentralized.training.prediction.table_rows:print_predictions",
+    "images": "decentralized.extras.prediction.classify:classify",
+    "audio": "decentralized.extras.prediction.classify:classify",
+    "series": "decentralized.extras.time_series.forecast:forecast",
+    "text": "decentralized.extras.prediction.text_output:read_or_write",
+    "table": "decentralized.extras.tables.table_rows:print_predictions",
     "arrays": "decentralized.api.inputs.array_file:print_predictions",  # by the ending of the files
 }
 
 DECODERS = {  # (files, SampleKind) -> where each sample lies, and the samples: by the 'kind' in Arrays.reading
     "images": "decentralized.data.readers.new_media:decode_new_images",
-    "audio": "decentralized.data.readers.audio:decode_clips",
-    "text": "decentralized.data.readers.text_dataset:decode_texts",
-    "table": "decentralized.data.readers.feature_table:decode_rows",
+    "audio": "decentralized.extras.audio.audio:decode_clips",
+    "text": "decentralized.extras.texts.text_dataset:decode_texts",
+    "table": "decentralized.extras.tables.feature_table:decode_rows",
 }
 
 TASKS = {  # a subclass of data.tasks.task.Task
     "classification": "decentralized.data.tasks.classification:Classification",
     "multilabel": "decentralized.data.tasks.multilabel:Multilabel",
     "regression": "decentralized.data.tasks.regression:Regression",
-    "language": "decentralized.data.tasks.language:Language",
+    "language": "decentralized.extras.texts.language:Language",
 }
 
 NETWORKS: dict[str, Any] = {  # (outputs, input shape) -> nn.Module: networks/__init__.py
@@ -118,15 +185,15 @@ NETWORKS: dict[str, Any] = {  # (outputs, input shape) -> nn.Module: networks/__
     "mlp": "decentralized.networks.architectures.mlp:mlp",
     "mlp_smooth": "decentralized.networks.architectures.mlp:mlp_smooth",
     "mlp_deep": "decentralized.networks.architectures.mlp:mlp_deep",
-    "mlp_table": "decentralized.networks.architectures.mlp:mlp_table",
-    "mlp_wide": "decentralized.networks.architectures.mlp:WideTableNetwork",
-    "lstm": "decentralized.networks.architectures.recurrent:lstm",
-    "lstm_ar": "decentralized.networks.architectures.recurrent:lstm_ar",
-    "lstm_mean": "decentralized.networks.architectures.recurrent:lstm_mean",
-    "gru": "decentralized.networks.architectures.recurrent:gru",
-    "transformer": "decentralized.networks.architectures.transformer:transformer",
-    "gpt": "decentralized.networks.architectures.transformer:gpt",
-    "gpt_smooth": "decentralized.networks.architectures.smooth_gpt:gpt_smooth",
+    "mlp_table": "decentralized.extras.tables.table_networks:mlp_table",
+    "mlp_wide": "decentralized.extras.tables.table_networks:WideTableNetwork",
+    "lstm": "decentralized.extras.time_series.recurrent:lstm",
+    "lstm_ar": "decentralized.extras.time_series.recurrent:lstm_ar",
+    "lstm_mean": "decentralized.extras.time_series.recurrent:lstm_mean",
+    "gru": "decentralized.extras.time_series.recurrent:gru",
+    "transformer": "decentralized.extras.texts.transformer:transformer",
+    "gpt": "decentralized.extras.texts.transformer:gpt",
+    "gpt_smooth": "decentralized.extras.texts.smooth_gpt:gpt_smooth",
 }
 
 PARTITIONS = {  # (strata, workers, seed, **options) -> shards: data/partition.py
@@ -162,7 +229,7 @@ CHAIN_ORDERS = {  # who trains a walking model next: training/protocols/chained.
     "policy": "decentralized.homogeneous.order:ORDER",
 }
 
-LOSSES: dict[str, Any] = {}  # (outputs, targets) -> the loss of each sample: data/tasks/own_loss.py
+LOSSES: dict[str, Any] = {}  # (outputs, targets) -> the loss of each sample: extras/own_loss.py
 
 OPTIMIZERS = {  # (**settings) -> Optimizer: workers/optimizers.py
     "sgd": "decentralized.workers.optimizers:sgd",
@@ -213,7 +280,7 @@ SERVERLESS = (*NEIGHBOURS, "diloco")  # average without a server that could weig
 SERVERS = ("fedavg", "fedprox", "scaffold")  # whose server averages
 BUILT_IN = (*SERVERLESS, "local", *SERVERS, "fedasync", "chained", "ridge")
 
-JOBS = {  # (Job, work) -> JSON: training/remote/job_files.py
+JOBS = {  # (Job, work) -> JSON: extras/clusters/job_files.py
     "coalitions": "decentralized.valuation.truth:coalitions",
     "retrainings": "decentralized.scoring.retrain:run_retrainings",
     "smoothness": "decentralized.scoring.reliability:run_smoothness",
@@ -246,10 +313,10 @@ INFLUENCE: dict[str, Any] = {  # a Method or a function (attribution/method.py)
 RANDOM_SCORES = "random_scores"
 EXACT_METHOD = "cascade"  # the default of explanations
 DEEP_METHOD = "kfac"  # it takes the place of the default where that is unreliable or impossible
-FORMULAS = "decentralized.scoring.formulas"  # the module that chooses those of DICE and Delete
 DIFFICULTIES = ("el2n", "forgetting")
 BASELINES = (*DIFFICULTIES, RANDOM_SCORES)  # they predict no retraining, so --methods leaves them out
 PRUNINGS = ChainMap({"noprune": None}, INFLUENCE)  # what --pruning_algorithm takes, later entries too
+OF_USERS = ("imagefolder", "audiofolder", "table", "text", "arrays")  # all other named data sets have published labels
 
 
 class Selection(NamedTuple):
@@ -319,9 +386,9 @@ Share = float | Literal["auto"]
 DIGESTS = {"code": "decentralized.api.modules.code_digest:digest_code"}  # its package is above scoring
 
 LIBRARIES = {  # (name there) -> (outputs, shape) -> network: networks/architectures/
-    "torchvision": "decentralized.networks.architectures.by_library_name:of_torchvision",
-    "timm": "decentralized.networks.architectures.by_library_name:of_timm",
-    "hf": "decentralized.networks.architectures.hugging_face:load_network",
+    "torchvision": "decentralized.extras.hub.by_library_name:of_torchvision",
+    "timm": "decentralized.extras.hub.by_library_name:of_timm",
+    "hf": "decentralized.extras.hub.hugging_face:load_network",
 }
 
 # What applications show. These modules read records only, and load neither PyTorch nor optional packages.
@@ -335,10 +402,15 @@ PAGES = {  # a file that marks the folder of an application: (folder) -> visuali
 SECTIONS = {  # a file that an application leaves in another folder: (folder, pictures by section) -> Section
     "payout.json": "decentralized.ledger.page:make_section",
 }
-PLOTS = {  # the pictures that an application draws, for FIGURES in visualization/plots/figures.py
-    "ledger": "decentralized.ledger.plots:PICTURES",
-    "valuation": "decentralized.valuation.plots:PICTURES",
-    "homogeneous": "decentralized.homogeneous.report.plots:PICTURES",
+PLOTS = {  # the pictures that applications draw, by their files: the section of the report, and what each shows
+    "payout": ("Payments", "Influence of each worker's data, and its payment"),
+    "values": ("Values", "Value of each owner's data by each method and by retraining"),
+    "costs": ("Methods", "Error and duration of each method"),
+    "errors": ("Methods", "Error of each method, by seed"),
+    "samples": ("Samples", "Samples of the highest and lowest value"),
+    "policies": ("Policies", "Hops that each policy needs"),
+    "walk": ("One episode", "The path of the model from worker to worker in one episode"),
+    "learning": ("Learning", "Learning curve of the agent, by episode"),
 }
 
 OPEN = (DATASETS, NETWORKS, LOSSES, PROTOCOLS, TOPOLOGIES, INFLUENCE, PRUNINGS, SELECTION_RULES)  # take FILE.py:NAME
@@ -438,6 +510,18 @@ def load(registry: Mapping[str, Any], name: str, kind: str) -> Any:
     if not isinstance(place, str):  # a test's own
         return place
     return import_place(place)
+
+
+def is_extra(registry: Any, name: str) -> bool:
+    """Return whether a name that a flag takes is written in extras/."""
+    if registry is NETWORKS and ":" in name:
+        registry, name = LIBRARIES, name.partition(":")[0]
+    return isinstance(registry, Mapping) and str(registry.get(name)).startswith("decentralized.extras.")
+
+
+def call_extra(name: str, /, *arguments: Any, **keywords: Any) -> Any:
+    """Call a function of ``EXTRAS``. The core imports no extra, so it runs without those that it does not call."""
+    return import_place(EXTRAS[name])(*arguments, **keywords)
 
 
 def import_place(place: str) -> Any:

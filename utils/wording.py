@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import unicodedata
 from collections.abc import Sequence
 
 BYTE_UNITS = ("B", "kB", "MB", "GB", "TB")
@@ -36,3 +37,20 @@ def format_bytes(count: float) -> str:
             return f"{amount:g} {unit}"
         amount /= 1000
     return f"{amount:,g} {BYTE_UNITS[-1]}"
+
+
+def shortened(text: str) -> str:
+    """A cell in quotes, for a message: users may have whole texts in one."""
+    return repr(text if len(text) <= 60 else f"{text[:40]}...{text[-10:]}")
+
+
+def one_line(text: str) -> str:
+    """A name as pages, tables and terminals can show it: on one line, without control characters."""
+    if not text.isprintable():
+        text = "".join(letter for letter in text if letter.isprintable() or letter.isspace())
+    return " ".join(text.split())
+
+
+def plain_name(name: str) -> str:
+    """The name of a column as names are compared."""
+    return " ".join(unicodedata.normalize("NFC", name).replace("_", " ").replace("-", " ").split()).casefold()

@@ -19,13 +19,6 @@ from decentralized.storage.run_result import spell_metric
 from decentralized.visualization.drawing.style import BLACK, BLUE, CATEGORIES, GREY, MARKS, save, style, styled
 
 FREE = {"equal": "--", "size": ":"}  # methods that need no model
-PICTURES = {  # by the name of the file: the section of the report, and what it shows
-    "values": ("Values", "Value of each owner's data by each method and by retraining"),
-    "costs": ("Methods", "Error and duration of each method"),
-    "errors": ("Methods", "Error of each method, by seed"),
-    "samples": ("Samples", "Samples of the highest and lowest value"),
-}
-
 
 def plot_valuation(folder: PathLike) -> list[Path]:
     """All pictures of a results folder, written into ``plots`` in it. Raises UsageError of damaged records."""

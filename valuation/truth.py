@@ -19,11 +19,11 @@ import numpy as np
 import torch
 from torch import Tensor
 
+from decentralized.extras.clusters.cluster import completed
+from decentralized.extras.clusters.job_files import Recipe
 from decentralized.storage.run_files import MetricsLog
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.protocols import load_protocol
-from decentralized.training.remote.cluster import completed
-from decentralized.training.remote.job_files import Recipe
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.progress import Progress, bar, ignored
 from decentralized.utils.random import permutations

@@ -232,10 +232,6 @@ class Fleet:
         here = [k - self.owned.start for k in workers if k in self.owned]
         return [m * len(self.owned) + i for m in range(self.replicas) for i in here]
 
-    def per_row(self, values_N: Tensor) -> Tensor:
-        """A value of each worker as a value of each row here [R]."""
-        return send(values_N[self.owned.start : self.owned.stop].repeat(self.replicas), self.device)
-
     def list_step_weights(self, rows: Sequence[int]) -> list[float]:
         """Return the weights of the steps of these rows; none where steps have no weights."""
         return [self.step_weights_N[self.owned[row % len(self.owned)]] for row in rows] if self.step_weights_N else []

@@ -24,10 +24,10 @@ from decentralized.benchmarks.harness import POSITIVE, FurtherOptions, Report, b
 from decentralized.benchmarks.image_subsets import list_true_labels
 from decentralized.benchmarks.stored_results import load_result
 from decentralized.benchmarks.tables import Table
+from decentralized.extras.checked.added_checks import trust_held_out_labels
 from decentralized.labels.label_check import check_labels
 from decentralized.labels.sample_record import SampleRecord
 from decentralized.scoring.stage1 import open_stage1
-from decentralized.training.storage.added_checks import trust_held_out_labels
 from decentralized.utils.config.pruning_flags import PruningConfig
 
 FLAGS = "--augment flip --pruning_algorithm if --threads 1 --resume --quiet"

@@ -28,14 +28,14 @@ from decentralized.benchmarks.cifar_arrays import CHECKED, register_images
 from decentralized.benchmarks.harness import OwnOptions, Report, benchmark, option
 from decentralized.benchmarks.stored_results import load_result
 from decentralized.benchmarks.tables import Table
+from decentralized.extras.judge.judge_features import compute_features, open_network
+from decentralized.extras.judge.pretrained_judge import check_with_network
 from decentralized.labels.checked_run import prepare_check
-from decentralized.labels.pretrained_judge import check_with_network
 from decentralized.labels.record_store import load_record
 from decentralized.pruning.jobs.cleaned_run import retrain_cleaned
 from decentralized.pruning.jobs.prune import prune
 from decentralized.pruning.retraining import train_again
 from decentralized.pruning.stage2.stage2_record import NewLabels, Origin, Stage2
-from decentralized.scoring.judge_features import compute_features, open_network
 from decentralized.scoring.stage1 import FinishedRun, open_finished_run, open_stage1
 from decentralized.training.core.frozen_features import BATCH
 from decentralized.utils.config.parser import make_config

@@ -23,8 +23,8 @@ from decentralized.benchmarks.harness import OwnOptions, Report, benchmark, opti
 from decentralized.benchmarks.stored_results import load_result
 from decentralized.benchmarks.tables import Table
 from decentralized.labels.checked_run import CheckedRun, select_models
+from decentralized.labels.checked_samples import has_picked_checks
 from decentralized.labels.label_check import check_labels
-from decentralized.labels.refit.picked_checks import has_picked_checks
 from decentralized.labels.sample_record import SampleRecord
 from decentralized.scoring.stage1 import open_finished_run
 from decentralized.training.protocols import load_protocol

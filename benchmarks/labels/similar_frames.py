@@ -32,10 +32,10 @@ from decentralized.benchmarks.stored_results import load_result
 from decentralized.benchmarks.tables import Table
 from decentralized.data.core.arrays import Arrays
 from decentralized.data.tasks.classification import Classification
+from decentralized.extras.judge.judge_features import compute_features
+from decentralized.extras.judge.pretrained_judge import check_with_network
 from decentralized.labels.checked_run import prepare_check
-from decentralized.labels.pretrained_judge import check_with_network
 from decentralized.labels.similar_images import group_similar_images
-from decentralized.scoring.judge_features import compute_features
 from decentralized.scoring.stage1 import open_finished_run
 from decentralized.utils.config.parser import make_config
 from decentralized.utils.config.pruning_flags import PruningConfig

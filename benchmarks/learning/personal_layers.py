@@ -19,8 +19,8 @@ import torch
 from decentralized.benchmarks.harness import POSITIVE, FurtherOptions, Report, benchmark, option
 from decentralized.benchmarks.learning.personal_models import train_fleet
 from decentralized.benchmarks.tables import Table
-from decentralized.training.personal.owner_fit import compute_personal_outputs, fit_personal_model
-from decentralized.training.personal.owners import list_owners
+from decentralized.extras.personal.owner_fit import compute_personal_outputs, fit_personal_model
+from decentralized.extras.personal.owners import list_owners
 from decentralized.training.protocols import load_protocol
 from decentralized.utils.args import Config
 from decentralized.utils.errors import UsageError

@@ -25,10 +25,10 @@ from decentralized import main as main_command
 from decentralized.benchmarks.harness import FurtherOptions, Report, benchmark, option
 from decentralized.benchmarks.settings import run_quietly
 from decentralized.benchmarks.tables import Table
+from decentralized.extras.personal.owner_fit import compute_personal_outputs, fit_personal_model
+from decentralized.extras.personal.owners import list_owners
 from decentralized.scoring.stage1 import open_finished_run
 from decentralized.training.core.prepared_job import Job
-from decentralized.training.personal.owner_fit import compute_personal_outputs, fit_personal_model
-from decentralized.training.personal.owners import list_owners
 from decentralized.training.protocols import load_protocol
 from decentralized.training.storage import checkpoint
 from decentralized.utils.args import Config

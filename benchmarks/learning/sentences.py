@@ -16,13 +16,13 @@ from torch import Tensor
 
 from decentralized.benchmarks.harness import POSITIVE, FurtherOptions, Report, benchmark, option
 from decentralized.benchmarks.tables import Table
+from decentralized.extras.hub.hub_files import import_library
 from decentralized.training.core.data_split import load_data
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.protocols import load_protocol
 from decentralized.training.setup.build import build
 from decentralized.utils.args import Config
 from decentralized.utils.errors import UsageError
-from decentralized.utils.hub import import_library
 from decentralized.workers.evaluation import predictions
 
 FLAGS = "--protocol ridge --model hf:sentence-transformers/all-MiniLM-L6-v2 --dataset_name text --quiet".split()

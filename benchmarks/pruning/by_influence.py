@@ -33,8 +33,8 @@ from decentralized.benchmarks.pruning.checked_rivals import (
 )
 from decentralized.benchmarks.pruning.cleanlab_filter import filter_samples
 from decentralized.benchmarks.tables import Table
+from decentralized.extras.checked.refit.refitted_models import refit_model
 from decentralized.pruning.choosing.kept_samples import select_kept_samples
-from decentralized.pruning.jobs.refitted_models import refit_model
 from decentralized.scoring.stage1 import Stage1, open_stage1
 from decentralized.storage.run_files import read_json, write_json
 from decentralized.storage.tensor_files import load_tensor

@@ -13,9 +13,9 @@ import numpy as np
 import torch
 
 from decentralized.benchmarks.pruning.against_chance import train_and_test
-from decentralized.data.checked.checked_data import list_given_parts
-from decentralized.data.checked.checked_reading import choose_table_options
-from decentralized.data.checked.user_table import read_user_table
+from decentralized.extras.checked.checked_data import list_given_parts
+from decentralized.extras.checked.checked_reading import choose_table_options
+from decentralized.extras.checked.user_table import read_user_table
 from decentralized.labels.label_check import check_labels
 from decentralized.labels.sample_record import SampleRecord
 from decentralized.pruning.jobs.cleaned_run import retrain_cleaned

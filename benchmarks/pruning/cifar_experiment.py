@@ -32,7 +32,7 @@ from decentralized.benchmarks.harness import POSITIVE, FurtherOptions, Report, b
 from decentralized.benchmarks.image_subsets import link_subset, list_true_labels
 from decentralized.benchmarks.stored_results import load_result, time_command
 from decentralized.benchmarks.tables import Table
-from decentralized.pruning.jobs.refitted_models import refit_model
+from decentralized.extras.checked.refit.refitted_models import refit_model
 from decentralized.pruning.retraining import train_again
 from decentralized.pruning.stage2.stage2_record import NewLabels, Origin, Stage2
 from decentralized.pruning.stage2.stage_comparison import read_sound_predictions

@@ -19,7 +19,7 @@ from decentralized.benchmarks.harness import OwnOptions, Report, benchmark, opti
 from decentralized.benchmarks.image_subsets import link_subset
 from decentralized.benchmarks.stored_results import load_result, time_command
 from decentralized.benchmarks.tables import Table
-from decentralized.pruning.jobs.refitted_models import refit_model
+from decentralized.extras.checked.refit.refitted_models import refit_model
 from decentralized.pruning.stage2.stage2_course import LENGTH
 from decentralized.scoring.stage1 import open_finished_run
 from decentralized.utils.config.parser import parse

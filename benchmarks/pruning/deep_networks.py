@@ -30,10 +30,10 @@ from decentralized.benchmarks.harness import OwnOptions, Report, benchmark, opti
 from decentralized.benchmarks.image_subsets import link_subset, list_true_labels
 from decentralized.benchmarks.pruning.against_chance import train_and_test
 from decentralized.benchmarks.tables import Table
+from decentralized.extras.checked.refit.checked_judgement import judge_by_checked
 from decentralized.labels.checked_run import prepare_check
 from decentralized.labels.label_check import judge_together
 from decentralized.labels.model_outputs import collect_outputs
-from decentralized.labels.refit.checked_judgement import judge_by_checked
 from decentralized.labels.sample_record import TRAIN
 from decentralized.pruning.choosing.kept_samples import select_kept_samples
 from decentralized.pruning.choosing.stored_harm import load_harm

@@ -21,7 +21,7 @@ from decentralized.benchmarks.cifar_folders import LABELS, list_image_flags
 from decentralized.benchmarks.harness import POSITIVE, FurtherOptions, Report, benchmark, option
 from decentralized.benchmarks.stored_results import load_result, time_command
 from decentralized.benchmarks.tables import Table
-from decentralized.pruning.jobs.refitted_models import refit_model
+from decentralized.extras.checked.refit.refitted_models import refit_model
 from decentralized.pruning.stage2.sample_results import open_trainings
 from decentralized.scoring.stage1 import FinishedRun, open_finished_run
 from decentralized.storage.folder_reader import RunFolder

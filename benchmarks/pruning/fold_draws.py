@@ -20,7 +20,7 @@ from torch import Tensor
 from decentralized.benchmarks.harness import POSITIVE, FurtherOptions, Report, benchmark, option
 from decentralized.benchmarks.pruning.checked_rivals import draw_checks, measure_correction, read_true_labels
 from decentralized.benchmarks.tables import Table
-from decentralized.labels.refit import checked_correction
+from decentralized.extras.checked.refit import checked_correction
 from decentralized.scoring.stage1 import open_finished_run
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.random import derive_seed, draw_folds

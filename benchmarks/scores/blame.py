@@ -20,7 +20,7 @@ from decentralized.benchmarks.common import cell
 from decentralized.benchmarks.harness import POSITIVE, FurtherOptions, Report, benchmark, option
 from decentralized.benchmarks.scores.stages import open_stages, parse_temporary
 from decentralized.benchmarks.tables import Table
-from decentralized.scoring.explain import find_queries
+from decentralized.extras.explain import find_queries
 from decentralized.scoring.query_scores import score_predictions
 from decentralized.scoring.stage1 import Stage1
 

@@ -14,8 +14,8 @@ from pathlib import Path
 
 from decentralized.benchmarks.harness import FurtherOptions, Report, benchmark, option
 from decentralized.benchmarks.tables import Table
+from decentralized.extras.explain import explain
 from decentralized.pruning.choosing.stored_harm import load_harm
-from decentralized.scoring.explain import explain
 from decentralized.scoring.retrain import train_replicas
 from decentralized.scoring.stage1 import open_stage1
 from decentralized.utils.config.pruning_flags import PruningConfig

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from torch import nn
 
-from decentralized.networks.architectures.by_library_name import with_channels
+from decentralized.extras.hub.by_library_name import with_channels
 
 
 def build_small_vgg(num_outputs: int, shape: tuple[int, ...]) -> nn.Module:

@@ -32,9 +32,9 @@ from decentralized.benchmarks.common import median_ratio, take_warm_turns, time_
 from decentralized.benchmarks.harness import POSITIVE, OwnOptions, Report, benchmark, option
 from decentralized.benchmarks.stored_results import load_result
 from decentralized.benchmarks.tables import Table
+from decentralized.extras.judge.judge_features import open_network
 from decentralized.labels.record_store import load_record
 from decentralized.networks import load_model
-from decentralized.scoring.judge_features import open_network
 from decentralized.scoring.method_limits import select_options
 from decentralized.scoring.recorded_run import RecordedRun
 from decentralized.scoring.stage1 import Stage1, open_finished_run, open_stage1

@@ -2,7 +2,7 @@
 
     python -m benchmarks.speed.simple_fits
 
-The estimates decide which of these models a run fits unasked (training/measuring/simple_costs.py).
+The estimates decide which of these models a run fits unasked (extras/simple_models/simple_costs.py).
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ import torch
 from decentralized.benchmarks.harness import OwnOptions, Report, benchmark, option
 from decentralized.benchmarks.tables import Table
 from decentralized.data.dataset_loader import Dataset, load_dataset
-from decentralized.training.measuring.simple_models import list_variants, predict_by_simple_models, read_inputs
+from decentralized.extras.simple_models.simple_models import list_variants, predict_by_simple_models, read_inputs
 
 
 class Shape(NamedTuple):

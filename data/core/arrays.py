@@ -14,6 +14,9 @@ from torch import Tensor
 from decentralized.data.tasks.task import Task
 from decentralized.utils.config.data_flags import SMALLEST_IMAGE, ReaderFlags
 
+NOBODY = "unknown"  # the owner of rows that name none
+FITTING = "fitting_flags"  # the entry of a reading that load_dataset takes out
+
 
 @dataclass(frozen=True)
 class ReadOptions(ReaderFlags):
@@ -22,7 +25,7 @@ class ReadOptions(ReaderFlags):
     Most options are the flags of ``ReaderFlags`` (utils/config/data_flags.py). None means that the reader detects the
     setting from the files.
 
-    - ``tokenizer``: a value that :mod:`data.readers.tokens` accepts, or 'bpe'.
+    - ``tokenizer``: a value that :mod:`extras.texts.tokens` accepts, or 'bpe'.
     - ``seconds``: the longest audio clip (--sound_seconds).
     - ``language``: whether texts are for a language model, which predicts the next token instead of a class.
     - ``known_columns``: the columns that a model knows if it is trained further.
@@ -128,12 +131,12 @@ class Arrays:
     test_owners: tuple[str, ...] = ()
     raw_test_inputs: Tensor | None = None  # the first test samples as a program gave them, for the check of the model
     group_n: Tensor | None = None  # int64: train samples with one number stay together when validation ones are drawn
-    description: tuple[tuple[str, ...], ...] = ()  # of a table: a row for each column (data/columns/column_file.py)
+    description: tuple[tuple[str, ...], ...] = ()  # of a table: a row for each column, as in columns.csv
     given_inputs: tuple[Tensor, Tensor] | None = None  # train and test inputs as a program gave them, for --no-scale
     # int64: what validation samples are drawn by, a digest of each train sample or of its group. None: by their place.
     digest_n: Tensor | None = None
     copies: Copies | None = None  # kept by load_dataset; ask data.duplicates.find_copies
-    # Texts as they were written, by data.readers.tokens.identify_tokens, where a tokenizer may have changed them.
+    # Texts as they were written, by extras.texts.tokens.identify_tokens, where a tokenizer may have changed them.
     wordings: Mapping[str, str] = field(default_factory=dict)
     has_given_test: bool = False  # the user's files or objects say which samples are for testing
     checks: Checks | None = None  # of --checked_labels; no reader sets it

@@ -2,14 +2,20 @@
 
 from __future__ import annotations
 
+import gzip
+import lzma
 import os
 import re
 from collections.abc import Callable, Collection, Iterator
 from pathlib import Path
+from typing import Any
 
 from decentralized.utils.errors import UsageError, protect_names
 
 SYSTEM_FILES = {"thumbs.db", "desktop.ini"}  # what Windows leaves behind; hidden files are left out anyway
+PACKED: dict[str, Callable[..., Any]] = {".gz": gzip.open, ".xz": lzma.open}
+SHEETS = (".xlsx", ".xlsm", ".xls", ".ods")
+SUFFIXES = (".csv", ".tsv", ".txt", ".parquet", *SHEETS)
 
 
 def files_under(folder: Path | str, unreadable: Callable[[OSError], None] | None = None) -> Iterator[str]:
@@ -85,3 +91,13 @@ def is_about(file: str) -> bool:
     """Return whether a text file describes the data beside it, by its name."""
     name = os.path.basename(file)
     return name.lower().endswith(".txt") and ABOUT.match(name) is not None
+
+
+def is_table(file: Path) -> bool:
+    """Whether the name is that of a table."""
+    return suffix_of(file) in SUFFIXES
+
+
+def suffix_of(file: Path) -> str:
+    """What the name ends in, in lower case, but for what packs it."""
+    return Path(file.stem if file.suffix.lower() in PACKED else file).suffix.lower()

@@ -53,7 +53,7 @@ def standardize(
 ) -> Tensor:  # fmt: skip
     """Return sequences [n, T, F + 1]: standardized features, 0 where unknown, and a last column that is 1 at steps of
     which anything is known. ``is_clipped``: the features pass through :func:`clip_smoothly`, but for the ``linear``
-    ones. Each of these has a place, a further divisor, and a bound (data/columns/large_values.py)."""
+    ones. Each of these has a place, a further divisor, and a bound (extras/tables/columns/large_values.py)."""
     known_nTF = sequences_nTF.isfinite()
     scaled_nTF = ((sequences_nTF - mean_F) / std_F).where(known_nTF, 0.0)
     if is_clipped:

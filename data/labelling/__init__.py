@@ -1,2 +1,2 @@
-"""Which label, owner and part (train, validation, test) a file or row has: by folders, names, tables or a manifest.
-A new layout of a folder belongs here."""
+"""Which label and part (train, validation, test) a file has, by its folders and its name. A new layout of a folder
+belongs here."""

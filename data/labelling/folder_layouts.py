@@ -16,13 +16,13 @@ from collections.abc import Mapping
 from dataclasses import replace
 from pathlib import Path
 
-from decentralized.data.core.file_search import displayable, find_files, listed, say_skipped, visible
-from decentralized.data.labelling.file_index import find_parts
-from decentralized.data.labelling.part_names import name_all_parts, name_parts, say_parts
+from decentralized.data.core.earlier_runs import leave_out_runs
+from decentralized.data.core.file_search import displayable, find_files, is_table, listed, say_skipped, visible
+from decentralized.data.labelling.part_names import find_parts, name_all_parts, name_parts, say_parts
 from decentralized.data.labelling.sample_list import PARTS, Found, Kind, Sample, get_stem
 from decentralized.data.labelling.sample_parts import divide
-from decentralized.data.tables.earlier_runs import leave_out_runs
 from decentralized.utils.errors import UsageError
+from decentralized.utils.registry import call_extra
 
 NO_CLASS = re.compile(r"_.*_")  # folders that are none: the _background_noise_ of Speech Commands
 
@@ -166,8 +166,6 @@ def _say_without(within: Mapping[Path, tuple[list[str], list[str]]], kind: Kind)
     empty = {f.name: rest for f, (files, rest) in within.items() if not files and not NO_CLASS.fullmatch(f.name)}
     if not empty:
         return []
-    from decentralized.data.tables.table_files import is_table  # loads pandas
-
     without = [name for name, rest in empty.items() if not any(is_table(Path(file)) for file in rest)]
     return [f"folders without {kind.many} are not used as classes: {listed(without, most=3)}"] if without else []
 
@@ -183,20 +181,12 @@ def entries(folder: Path) -> tuple[list[Path], list[str]]:
 
 def _label_by_tables(path: Path, found: Found, kind: Kind, label_column: str | None) -> bool:
     """Label the files by tables among the others, and return whether these name the labels."""
-    if not found.others:
-        return False
-    from decentralized.data.labelling.label_tables import label_by_tables  # loads pandas
-
-    return label_by_tables(path, found, kind, label_column)
+    return bool(found.others) and call_extra("label_by_tables", path, found, kind, label_column)
 
 
 def _explain_tables(found: Found, kind: Kind) -> dict[str, str]:
     """Say of each table among the other files why it gives no labels."""
-    if not found.others:
-        return {}
-    from decentralized.data.labelling.unused_tables import explain_unused_tables  # loads pandas
-
-    return explain_unused_tables(found, kind)
+    return call_extra("explain_unused_tables", found, kind) if found.others else {}
 
 
 def _label_without_tables(found: Found, kind: Kind, folder_parts: Mapping[str, str]) -> bool:

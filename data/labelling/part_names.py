@@ -117,3 +117,8 @@ def check_part_cells(
             raise MistypedPart(f"{fact}: correct it")
         warnings.warn(f"{fact}, so this column does not split the data: rename or delete such rows", stacklevel=2)
         return
+
+
+def find_parts(name: str) -> set[str]:
+    """Return the parts that a name such as y_train.csv or test_images mentions."""
+    return {PARTS[word] for word in re.findall("[a-z]+", name.lower()) if word in PARTS}

@@ -27,6 +27,7 @@ PARTS = {
 }  # fmt: skip
 SUBMISSION = re.compile(r"(sample|example)?[\W_]*submission", re.IGNORECASE)  # the form of an answer, on Kaggle
 PART_COLUMNS = ("split", "part", "subset", "set", "fold")
+MANIFEST = "manifest.csv"
 
 
 @dataclass(frozen=True)

@@ -12,10 +12,10 @@ from typing import TYPE_CHECKING
 
 import numpy as np
 
-from decentralized.data.annotations.class_names import check_shared_classes, match_spellings, spell_plainly
 from decentralized.data.core.file_search import listed, say_skipped
 from decentralized.data.labelling.part_names import VALIDATION_AS_TEST, name_part_by_first_word, name_parts
 from decentralized.data.labelling.sample_list import Found, Kind, get_stem
+from decentralized.data.labelling.spellings import check_shared_classes, match_spellings, spell_plainly
 from decentralized.utils.decoding import read_decoded
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.notes import Note, NoteKind, get_fact

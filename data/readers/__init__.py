@@ -1,2 +1,2 @@
-"""One reader for each `--dataset_name`, from files to `Arrays`. A new data set or kind of file belongs here, with a
-line in `utils.registry.DATASETS`."""
+"""The readers of images, from files to `Arrays`. A new data set of images belongs here, with a line in
+`utils.registry.DATASETS`."""

@@ -14,18 +14,17 @@ from pathlib import Path
 from tqdm import tqdm
 
 from decentralized.data.core.arrays import Arrays, ReadOptions
-from decentralized.data.core.file_search import files_under, find_files
+from decentralized.data.core.file_search import files_under
 from decentralized.data.labelling.folder_layouts import labelled_files
 from decentralized.data.labelling.sample_list import Kind, Sample
 from decentralized.data.readers.downloads import download_published
 from decentralized.data.readers.file_digests import digest_image_files
 from decentralized.data.readers.image_files import find_pictures, picture_suffixes, read_pictures
 from decentralized.data.readers.labelled_folder import arrays_of, read_folder
-from decentralized.data.readers.media_table import read_media_tables
-from decentralized.data.readers.pixel_table import read_pixel_tables
 from decentralized.utils.decoding import read_decoded
 from decentralized.utils.errors import MissingPackage, UsageError
 from decentralized.utils.process.progress import say
+from decentralized.utils.registry import call_extra
 
 TINY_IMAGENET_URL = "http://cs231n.stanford.edu/tiny-imagenet-200.zip"
 TINY_IMAGENET_MD5 = "90528d7ca1a48142e341f4ef8d21d0de"
@@ -35,13 +34,21 @@ PUBLISHED_NAME = re.compile(r"cifar100?|svhn|mnist|tinyimagenet")
 def imagefolder(path: Path, options: ReadOptions) -> Arrays:
     """Images in class folders, or labelled by ``path``/manifest.csv, a table or their names
     (:mod:`data.labelling.folder_layouts`)."""
-    if in_tables := read_media_tables(path, options, IMAGES):
-        return in_tables
-    has_tables = False
-    with contextlib.suppress(UsageError):  # of a folder that cannot be read, which is said below
-        has_tables = path.is_file() or (path.is_dir() and not find_files(path, IMAGES.suffixes)[0])
-    of_pixels = read_pixel_tables(path, options) if has_tables else None
-    return of_pixels or read_folder(path, options, IMAGES)
+    in_tables = call_extra("read_image_tables", path, options) if may_hold_images_in_tables(path) else None
+    return in_tables or read_folder(path, options, IMAGES)
+
+
+def may_hold_images_in_tables(path: Path) -> bool:
+    """Return whether a path has other files than images, and no images in folders."""
+    if path.is_file():
+        return True
+    has_other_files = False
+    for file in map(Path, files_under(path)):
+        is_image = file.suffix.lower() in IMAGES.suffixes
+        if is_image and file.parent != path:
+            return False
+        has_other_files |= not is_image
+    return has_other_files
 
 
 def read_exported(
@@ -88,7 +95,7 @@ def _read_image_copy(
 
 def _read_hub_copy(name: str, num_classes: int, path: Path, options: ReadOptions) -> Arrays | None:
     """Read a published data set from the tables in which the Hugging Face hub serves it; None if there are none."""
-    arrays = read_media_tables(path, options, IMAGES)
+    arrays = call_extra("read_media_tables", path, options, IMAGES) if may_hold_images_in_tables(path) else None
     if arrays is not None and arrays.task.num_outputs != num_classes:
         raise UsageError(
             f"{name}: the tables in {path} have {arrays.task.num_outputs} classes and not {num_classes}: use "

@@ -22,34 +22,21 @@ from decentralized.data.core.near_copies import group_if_images
 from decentralized.data.core.sample_ties import Ties
 from decentralized.data.labelling.folder_layouts import labelled_files
 from decentralized.data.labelling.label_targets import encode_labels
-from decentralized.data.labelling.manifest import read_manifest
-from decentralized.data.labelling.manifest_table import MANIFEST
-from decentralized.data.labelling.sample_details import read_file_details
-from decentralized.data.labelling.sample_list import Found, Kind, Sample
+from decentralized.data.labelling.sample_list import MANIFEST, Found, Kind, Sample
 from decentralized.data.labelling.sample_parts import draw_test_samples
-from decentralized.data.readers.sample_persons import tie_samples
 from decentralized.utils.errors import UsageError
+from decentralized.utils.registry import call_extra
 
 
 def read_folder(path: Path, options: ReadOptions, kind: Kind) -> Arrays:
     """The files that ``path``/manifest.csv names, or else those that have a label by where they lie or what they are
     called (:mod:`data.labelling.folder_layouts`)."""
     if os.path.lexists(path / MANIFEST):
-        return _tie_manifest(*read_manifest(path, options, kind), options)
+        return call_extra("read_manifest", path, options, kind)
     found = labelled_files(path, kind, options.label_column, options.may_have_one_class)
-    found.details = read_file_details(path, found, options)
+    if found.beside:
+        found.details = call_extra("read_file_details", path, found, options)
     return decode_samples(path, found, options, kind)
-
-
-def _tie_manifest(arrays: Arrays, details: pd.DataFrame, options: ReadOptions) -> Arrays:
-    """Return the samples of a manifest with the persons that its further columns name."""
-    n, m = len(arrays.targets_n), len(arrays.test_targets_m)
-    part_k = ["train"] * n + ["test"] * m
-    needed = [arrays.task.strata(torch.cat([arrays.targets_n, arrays.test_targets_m])).numpy()]
-    if arrays.owners is not None:
-        needed.append(np.concatenate([arrays.owners.owner_n.numpy(), np.full(m, -1)]))
-    digest_n = np.arange(n) if arrays.digest_n is None else arrays.digest_n.numpy()
-    return tie_samples(Ties(digest_n), details, part_k, needed, options).add_to(arrays, np.arange(n + m))
 
 
 def decode_samples(
@@ -77,7 +64,8 @@ def decode_samples(
     if owners is not None:
         needed.append(owners[kept_files].tolist())
     ties = Ties(digest_k, group_if_images(decoded.inputs, options.progress) if found.needs_test else None)
-    ties = tie_samples(ties, details, [sample.part for sample in samples], needed, options)
+    if details is not None or options.group_column:
+        ties = call_extra("tie_persons", ties, details, [sample.part for sample in samples], needed, options)
     order_k = np.arange(len(samples))
     if found.needs_test:
         draw_test_samples(found, kind, ties)

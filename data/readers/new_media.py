@@ -9,6 +9,7 @@ from torch import Tensor
 from decentralized.data.core.held_files import HeldFile
 from decentralized.data.core.kinds import SampleKind
 from decentralized.data.readers.image_files import decode_images, picture_suffixes
+from decentralized.utils.registry import call_extra
 
 
 def decode_new_images(files: list[str], samples: SampleKind) -> tuple[list[str], Tensor]:
@@ -21,10 +22,4 @@ def open_rows(file: str, kind: str) -> list[str]:
     path = Path(file)
     if isinstance(file, HeldFile) or path.suffix.lower() in picture_suffixes() or not path.is_file():
         return [file]
-    from decentralized.data.readers.media_table import list_files_in_table  # these load pandas
-    from decentralized.data.readers.pixel_table import list_pixel_rows
-    from decentralized.data.tables.table_files import RECORDS, is_table, suffix_of
-
-    if not is_table(path) and suffix_of(path) not in RECORDS:
-        return [file]
-    return [*((kind == "images" and list_pixel_rows(file)) or list_files_in_table(file))]
+    return call_extra("list_rows_as_files", file, kind)

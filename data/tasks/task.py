@@ -21,6 +21,8 @@ from decentralized.storage.run_result import Metric
 from decentralized.utils.errors import UsageError
 from decentralized.utils.registry import TASKS, load
 
+NOTHING = -1  # the target where a text has ended
+
 
 class Task(ABC):
     """Define what a model learns: its outputs, its loss and its metrics.
@@ -30,6 +32,7 @@ class Task(ABC):
     - ``summed``: whether the metrics are sums over samples, so that no outputs need to be kept. Such a task defines
       :meth:`sums` and :meth:`of_sums`. Any other task defines :meth:`of_outputs`.
     - ``one_class``: whether each sample has exactly one class.
+    - ``per_position``: whether a sample has a target at each of its positions. Those that are ``NOTHING`` do not count.
 
     Targets come from the data set. Losses and metrics take them in the form that :meth:`encoded` returns.
     """
@@ -38,7 +41,8 @@ class Task(ABC):
     metrics: tuple[Metric, ...]
     summed: ClassVar[bool] = False
     one_class: ClassVar[bool] = False
-    has_own_loss: ClassVar[bool] = False  # data/tasks/own_loss.py
+    per_position: ClassVar[bool] = False
+    has_own_loss: ClassVar[bool] = False  # extras/own_loss.py
     has_second_derivative = True  # of the loss, in PyTorch
 
     def __init__(self, names: Sequence[str]):

@@ -37,7 +37,7 @@ from decentralized.api.user_graph import match_owners, register_graph, reopen_gr
 from decentralized.communication.graph_objects import count_dimensions
 from decentralized.data.core.arrays import Arrays, ReadOptions
 from decentralized.data.dataset_loader import Dataset
-from decentralized.data.readers.tokens import rules_of
+from decentralized.extras.texts.tokens import rules_of
 from decentralized.networks.model_files import read_metadata
 from decentralized.networks.weight_files import find_table_network, has_table_network
 from decentralized.storage.folder_reader import RunFolder

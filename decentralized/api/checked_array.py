@@ -13,15 +13,15 @@ import pandas as pd
 from decentralized.api.inputs.data_choice import has_media
 from decentralized.api.inputs.user_data import GivenData
 from decentralized.api.inputs.user_texts import are_texts, find_text_column
-from decentralized.data.checked.checked_reading import choose_table_options
-from decentralized.data.checked.checked_rows import VAL
-from decentralized.data.checked.user_table import read_user_table
-from decentralized.data.columns.column_file import request_features
-from decentralized.data.columns.row_sources import tabulate_frame
 from decentralized.data.dataset_loader import Dataset
-from decentralized.data.labelling.column_roles import decide_roles, find_name, list_part_candidates
-from decentralized.data.tables.nested_cells import write_cell
+from decentralized.extras.checked.checked_reading import choose_table_options
+from decentralized.extras.checked.user_table import read_user_table
+from decentralized.extras.tables.columns.column_file import request_features
+from decentralized.extras.tables.columns.row_sources import tabulate_frame
+from decentralized.extras.tables.files.nested_cells import write_cell
+from decentralized.extras.tables.roles.column_roles import decide_roles, find_name, list_part_candidates
 from decentralized.utils.args import Config
+from decentralized.utils.config.data_flags import VAL
 from decentralized.utils.digest import digest_json
 from decentralized.utils.errors import UsageError
 from decentralized.visualization.spreadsheet import write_table

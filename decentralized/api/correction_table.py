@@ -9,11 +9,11 @@ from typing import Any
 import numpy as np
 import pandas as pd
 
-from decentralized.data.corrections.correction_file import COLUMNS
-from decentralized.data.tables.table_files import plain_name
+from decentralized.extras.corrections.correction_file import COLUMNS
 from decentralized.labels.label_listing import format_cell
 from decentralized.utils.digest import digest_json
 from decentralized.utils.errors import UsageError
+from decentralized.utils.wording import plain_name
 from decentralized.visualization.spreadsheet import write_table
 
 EARLIER = "corrections"  # the key in ``attrs`` of the corrections of the run that was checked

@@ -33,8 +33,11 @@ from decentralized.api.stored_answers import check_answers
 from decentralized.api.user_network import find_kept_network, restore_network
 from decentralized.attribution.own_scores import accept_rows
 from decentralized.attribution.worker_harm import COLUMNS
-from decentralized.data.columns.column_file import read_column_file
-from decentralized.data.columns.description import LABELS
+from decentralized.extras.explain import cut_texts, explain, find_queries, list_values, score_by_explainer
+from decentralized.extras.personal.personal_files import personalize_model
+from decentralized.extras.prediction.model_object import Model
+from decentralized.extras.tables.columns.column_file import read_column_file
+from decentralized.extras.tables.columns.description import LABELS
 from decentralized.labels.earlier_corrections import list_corrections, tabulate_for_review
 from decentralized.labels.label_listing import list_caveats
 from decentralized.labels.label_results import write_results
@@ -46,7 +49,6 @@ from decentralized.pruning.outputs.removal_reasons import publish_checked_data
 from decentralized.pruning.outputs.stage2_results import publish_stage2
 from decentralized.pruning.outputs.worker_table import list_worker_names, load_worker_verdict
 from decentralized.scoring.audit import audit
-from decentralized.scoring.explain import cut_texts, explain, find_queries, list_values, score_by_explainer
 from decentralized.scoring.method_limits import reads_last_model
 from decentralized.scoring.query_scores import Queries, name_quantity
 from decentralized.scoring.score_cache import find_stored_scores, list_score_settings, list_unscored
@@ -66,8 +68,6 @@ from decentralized.storage.tensor_files import read_tensors
 from decentralized.storage.upgrade import read_run_config
 from decentralized.training.core.frozen_features import take_raw_features
 from decentralized.training.export import export_model
-from decentralized.training.personal.personal_files import personalize_model
-from decentralized.training.prediction.model_object import Model
 from decentralized.training.prediction.trained_model import TrainedModel, open_model
 from decentralized.training.runner import summarize_seeds
 from decentralized.training.storage import checkpoint

@@ -24,6 +24,7 @@ from torch import Tensor, nn
 
 from decentralized.api.inputs.leases import Lease, find_lease, register_entry
 from decentralized.api.modules.code_digest import digest_code
+from decentralized.extras.prediction.model_object import Model
 from decentralized.networks.architectures.states import load_state
 from decentralized.networks.model_files import read_metadata
 from decentralized.networks.own_forms import check_one_input
@@ -31,7 +32,6 @@ from decentralized.networks.trial_pass import copy_network
 from decentralized.networks.weight_files import resize_head
 from decentralized.storage.folder_reader import RunFolder
 from decentralized.storage.tensor_files import read_tensor_file, write_tensor_file
-from decentralized.training.prediction.model_object import Model
 from decentralized.utils.digest import digest_tensors
 from decentralized.utils.errors import UsageError, in_short
 from decentralized.utils.files import parse_json

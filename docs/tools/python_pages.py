@@ -41,7 +41,7 @@ MAIN_OBJECTS = {
     "Run": "decentralized.Run",
     "Experiment": "decentralized.Experiment",
     "Worker": "decentralized.api.run_object.Worker",
-    "Model": "decentralized.training.prediction.model_object.Model",
+    "Model": "decentralized.extras.prediction.model_object.Model",
 }
 # The further names that the manual shows, each with the members that it shows.
 BUILDING_BLOCKS = {
@@ -53,7 +53,7 @@ BUILDING_BLOCKS = {
     ),
     "decentralized.data.dataset_loader.load_dataset": "",
     "decentralized.data.tasks.classification.Classification": "__init__",
-    "decentralized.data.tasks.language.Language": "__init__",
+    "decentralized.extras.texts.language.Language": "__init__",
     "decentralized.data.tasks.multilabel.Multilabel": "__init__",
     "decentralized.data.tasks.regression.Regression": "of",
     "decentralized.training.measuring.observers.Observer": "begin round evaluation",

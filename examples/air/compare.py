@@ -26,9 +26,9 @@ from matplotlib import pyplot as plt
 from torch import Tensor
 
 from decentralized.data.dataset_loader import EMBEDDED, Dataset
+from decentralized.extras.simple_models.simple_models import linear_regression
 from decentralized.scoring.stage1 import Stage1, open_stage1
 from decentralized.storage.run_files import write_json
-from decentralized.training.measuring.simple_models import linear_regression
 from decentralized.utils.config.parser import parse
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.workers.evaluation import predictions

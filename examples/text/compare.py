@@ -21,9 +21,9 @@ sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
 
 import numpy as np
 
+from decentralized.extras.prediction.text_output import written
 from decentralized.scoring.stage1 import Stage1, open_stage1
 from decentralized.storage.run_files import write_json
-from decentralized.training.prediction.text_output import written
 from decentralized.training.prediction.trained_model import open_model
 from decentralized.utils.config.parser import parse
 from decentralized.utils.config.pruning_flags import PruningConfig

@@ -16,12 +16,6 @@ from decentralized.storage.run_result import spell_metric
 from decentralized.visualization.drawing.style import BLUE, GREY, RED, save, style
 
 WINDOW = 10  # walks that a mean of the learning curve is over
-PICTURES = {  # by the name of the file: the section of the report, and what it shows
-    "policies": ("Policies", "Hops that each policy needs"),
-    "walk": ("One episode", "The path of the model from worker to worker in one episode"),
-    "learning": ("Learning", "Learning curve of the agent, by episode"),
-}
-
 
 def plot_walks(folder: PathLike) -> list[Path]:
     """All pictures of a results folder, written into ``plots`` in it. Raises UsageError of damaged records."""

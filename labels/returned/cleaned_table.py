@@ -10,12 +10,10 @@ from collections.abc import Iterator
 
 import numpy as np
 
-from decentralized.data.annotations.label_copies import ADDED, CALLED_WRONG, name_added_columns
-from decentralized.data.checked.user_table import read_as_typed
-from decentralized.data.corrections.cleaned_list import SUGGESTS
 from decentralized.labels.returned.row_verdicts import judge_rows, list_corrected_labels, list_labels
 from decentralized.labels.returned.user_rows import UserData
 from decentralized.labels.sample_record import RowChange, Rule, SampleRecord
+from decentralized.storage.cleaned_columns import ADDED, CALLED_WRONG, SUGGESTS, name_added_columns
 
 
 def tabulate_cleaned(data: UserData, record: SampleRecord) -> Iterator[list[str]]:
@@ -104,7 +102,7 @@ def describe_label(data: UserData, source: str, verdict: RowChange | None) -> tu
 
 def read_user_rows(data: UserData) -> tuple[list[str], list[tuple[str, list[str]]]]:
     """Return the header of the user's data, and the source and the cells of each row. Other data than tables are
-    listed by their sources. Several files get a first column that names the file."""
+    listed by their sources."""
     if data.table is None:
         columns = {"source": list(data.sources), **data.show_samples(np.arange(len(data.sources)))}
         pairs = zip(data.sources, list_labels(data.job), strict=True)
@@ -112,13 +110,4 @@ def read_user_rows(data: UserData) -> tuple[list[str], list[tuple[str, list[str]
         rows = [(cells[0], list(cells)) for cells in zip(*columns.values(), strict=True)]
         rows += [(source, [source, *[""] * (len(columns) - 1)]) for source in sorted(data.left_out)]
         return list(columns), rows
-    files = [read_as_typed(source) for source in data.table.sources]
-    if len(files) == 1:
-        return files[0][0], list(files[0][1].items())
-    names = list(dict.fromkeys(name for header, _ in files for name in header))
-    rows = []
-    for source, (header, typed_rows) in zip(data.table.sources, files, strict=True):
-        for name, cells in typed_rows.items():
-            by_name = dict(zip(header, cells, strict=True))
-            rows.append((name, [source.place.removesuffix(", line"), *(by_name.get(column, "") for column in names)]))
-    return ["file_of_row" if "file" in names else "file", *names], rows
+    return data.table.read_as_typed()

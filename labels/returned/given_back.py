@@ -10,13 +10,13 @@ from pathlib import Path
 import numpy as np
 import pandas as pd
 
-from decentralized.data.checked.checked_parts import list_given_parts, list_groups
-from decentralized.data.checked.checked_rows import LEAVE_OUT
-from decentralized.labels.refit.checked_judgement import can_refit
+from decentralized.data.core.sample_groups import list_given_parts, list_groups
+from decentralized.labels.checked_samples import can_refit
 from decentralized.labels.returned.cleaned_table import tabulate_cleaned
 from decentralized.labels.returned.row_verdicts import list_corrected_labels, list_labels
 from decentralized.labels.returned.user_rows import UserData
 from decentralized.labels.sample_record import SampleRecord
+from decentralized.storage.cleaned_columns import LEAVE_OUT
 from decentralized.storage.cleaned_files import write_sparing_edits
 from decentralized.storage.folder_reader import RunFolder
 from decentralized.utils.random import numpy_rng

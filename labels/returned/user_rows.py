@@ -10,19 +10,26 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from functools import cached_property
 from pathlib import Path
+from typing import Protocol
 
 import numpy as np
 import torch
 
-from decentralized.data.annotations.label_copies import find_added_columns
-from decentralized.data.checked.checked_reading import choose_table_options
-from decentralized.data.checked.checked_rows import LONGEST_SHOWN, SHEET_COLUMNS
-from decentralized.data.checked.user_table import UserTable, read_user_table
 from decentralized.data.display import describe_inputs
-from decentralized.data.tables.table_files import plain_name
 from decentralized.labels.returned.row_verdicts import list_labels
 from decentralized.training.core.data_split import load_data
 from decentralized.training.core.prepared_job import Job
+from decentralized.utils.registry import call_extra, is_published_data
+
+
+class GivenRows(Protocol):
+    """Describe the user's table, as far as the files that a run gives back need it (extras/checked/given_rows.py)."""
+
+    @property
+    def label(self) -> str | None: ...
+    def list_labels(self) -> dict[str, str]: ...
+    def show_rows(self, sources: list[str], inputs: list[str]) -> dict[str, list[str]]: ...
+    def read_as_typed(self) -> tuple[list[str], list[tuple[str, list[str]]]]: ...
 
 
 @dataclass(frozen=True)
@@ -38,13 +45,18 @@ class UserData:
         return (*self.job.dataset.sources, *self.job.dataset.test_sources)
 
     @cached_property
-    def table(self) -> UserTable | None:
-        """Return the table whose rows the samples are, or None. A CSV file cannot hold images or clips."""
+    def table(self) -> GivenRows | None:
+        """Return the table whose rows the samples are, or None."""
         config = self.job.config
-        table = read_user_table(
-            config.dataset_name, config.dataset_path, choose_table_options(config), config.checked_labels
-        )
-        return table if table and table.request.kind != "media" and self.sources[0] in table.cells.index else None
+        if not config.dataset_path or is_published_data(config.dataset_name) or self.has_files:
+            return None
+        return call_extra("find_given_rows", config, self.sources[0])
+
+    @cached_property
+    def has_files(self) -> bool:
+        """Return whether each sample is a file."""
+        folder = self.job.config.dataset_path
+        return bool(folder) and (Path(str(folder)).expanduser() / self.sources[0]).is_file()
 
     @cached_property
     def checked_parts(self) -> dict[str, str]:
@@ -80,7 +92,7 @@ class UserData:
     @cached_property
     def typed_labels(self) -> dict[str, str]:
         """Return the same as the user's table spells them, also for rows that are no samples."""
-        return self.table.cells[self.table.label].to_dict() if self.table and self.table.label else self.filed_labels
+        return self.table.list_labels() if self.table and self.table.label else self.filed_labels
 
     @cached_property
     def spellings(self) -> dict[str, str]:
@@ -114,15 +126,11 @@ class UserData:
     def show_samples(self, places_k: np.ndarray) -> dict[str, list[str]]:
         """Return the columns by which a person recognizes some samples: cells of the table, or paths and texts."""
         sources, data = [self.sources[place] for place in places_k], self.job.dataset
-        if table := self.table:
-            hidden = {table.label, table.split, *find_added_columns(list(table.cells), table.label or "")}
-            names = [table.text] if table.text else [column["name"] for column in data.reading.get("columns", ())]
-            names = [name for name in names if name in table.cells and name not in hidden]
-            shown = {name: [cell[:LONGEST_SHOWN] for cell in table.cells.loc[sources, name]] for name in names}
-            return {name: cells for name, cells in shown.items() if plain_name(name) not in SHEET_COLUMNS}
+        if self.table:
+            return self.table.show_rows(sources, [column["name"] for column in data.reading.get("columns", ())])
         columns = {}
-        folder = Path(self.job.config.dataset_path or "").expanduser()
-        if self.job.config.dataset_path and (folder / self.sources[0]).is_file():
+        if self.has_files:
+            folder = Path(str(self.job.config.dataset_path)).expanduser()
             columns["path"] = [str(folder / source) for source in sources]
         if not data.pictures:
             contents = describe_inputs(data, torch.cat([data.inputs_n, data.test_inputs_m])[places_k])

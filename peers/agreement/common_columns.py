@@ -15,27 +15,27 @@ import numpy as np
 import pandas as pd
 import torch
 
-from decentralized.data.columns import encoding, guesses
-from decentralized.data.columns.column_file import tabulate_column
-from decentralized.data.columns.description import FEATURES, LABELS, LEFT_OUT, Column
-from decentralized.data.columns.encoding import Values
-from decentralized.data.columns.leaks import LabelMatch
-from decentralized.data.columns.misleading_values import is_constant
-from decentralized.data.columns.person_words import may_be_persons
-from decentralized.data.columns.persons import PERSON, list_cells
-from decentralized.data.columns.quantiles import search_scale
-from decentralized.data.columns.row_parts import leave_out_label_copies
-from decentralized.data.columns.row_sources import join_arrays
 from decentralized.data.core.arrays import Arrays
 from decentralized.data.core.file_search import listed
-from decentralized.data.readers.feature_table import say_leaks, say_left_out
-from decentralized.data.tables.notation import MULTIPLIERS
-from decentralized.data.tables.table_files import plain_name
+from decentralized.extras.tables.columns import encoding, guesses
+from decentralized.extras.tables.columns.column_file import tabulate_column
+from decentralized.extras.tables.columns.description import FEATURES, LABELS, LEFT_OUT, Column
+from decentralized.extras.tables.columns.encoding import Values
+from decentralized.extras.tables.columns.leaks import LabelMatch
+from decentralized.extras.tables.columns.misleading_values import is_constant
+from decentralized.extras.tables.columns.person_words import may_be_persons
+from decentralized.extras.tables.columns.persons import PERSON, list_cells
+from decentralized.extras.tables.columns.quantiles import search_scale
+from decentralized.extras.tables.columns.row_parts import leave_out_label_copies
+from decentralized.extras.tables.columns.row_sources import join_arrays
+from decentralized.extras.tables.feature_table import say_leaks, say_left_out
+from decentralized.extras.tables.files.notation import MULTIPLIERS
 from decentralized.peers.agreement.joint_counts import Counting, count_jointly
 from decentralized.peers.agreement.own_samples import OwnSamples, OwnTable
 from decentralized.peers.agreement.slips import compare_medians, compare_words
 from decentralized.peers.exchange.pools import Disagreement, Pool
 from decentralized.utils.errors import show_text
+from decentralized.utils.wording import plain_name
 
 OFTEN = 5  # rows, or groups of --group_column, in which an owner has a category before it names it to the others
 NAMING = (guesses.IDENTIFIER, guesses.ROW_NUMBER, PERSON)

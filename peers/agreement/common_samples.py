@@ -13,20 +13,21 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from decentralized.data.annotations.spellings import are_told_apart, choose_spellings, group_spellings
-from decentralized.data.columns.encoding import find_scaling
-from decentralized.data.columns.large_values import add_linear_features
-from decentralized.data.columns.quantiles import count_on_grid
-from decentralized.data.columns.targets import rank_class
+from decentralized.data.core.applied_corrections import Corrections
 from decentralized.data.core.arrays import Arrays
 from decentralized.data.core.direction import has_direction
 from decentralized.data.core.file_search import listed
 from decentralized.data.core.kinds import Images, Tokens
-from decentralized.data.corrections.matching import Corrections
+from decentralized.data.labelling.spellings import are_told_apart, choose_spellings, group_spellings
 from decentralized.data.tasks.classification import Classification
 from decentralized.data.tasks.multilabel import UNKNOWN, Multilabel
 from decentralized.data.tasks.regression import Regression
 from decentralized.data.tasks.task import Task
+from decentralized.extras.fitting_length import choose_values
+from decentralized.extras.tables.columns.encoding import find_scaling
+from decentralized.extras.tables.columns.large_values import add_linear_features
+from decentralized.extras.tables.columns.quantiles import count_on_grid
+from decentralized.extras.tables.columns.targets import rank_class
 from decentralized.networks.input_size import read_input_size
 from decentralized.peers.agreement.common_columns import NEW_TEAM, agree_on_columns
 from decentralized.peers.agreement.own_samples import OwnSamples
@@ -34,7 +35,6 @@ from decentralized.peers.agreement.slips import check_truth_words, compare_media
 from decentralized.peers.exchange.pools import Disagreement, Pool
 from decentralized.peers.upgrade import is_older_team, restore_reading
 from decentralized.storage.checked_json import Count, Positive
-from decentralized.training.core.fitting_length import choose_values
 from decentralized.training.core.image_size import resize_arrays
 from decentralized.utils.config.augmentation import may_augment_photos
 from decentralized.utils.digest import digest_json

@@ -9,16 +9,16 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
 
-from decentralized.data.columns import guesses
-from decentralized.data.columns.cell_counts import SHORT, add_summaries, summarize_table
-from decentralized.data.columns.description import FEATURES
-from decentralized.data.columns.persons import PERSON
-from decentralized.data.tables.table_files import plain_name
+from decentralized.extras.tables.columns import guesses
+from decentralized.extras.tables.columns.cell_counts import SHORT, add_summaries, summarize_table
+from decentralized.extras.tables.columns.description import FEATURES
+from decentralized.extras.tables.columns.persons import PERSON
 from decentralized.peers.agreement.common_columns import list_headings
 from decentralized.peers.agreement.own_samples import OwnSamples, OwnTable, read_own_samples
 from decentralized.peers.exchange.pools import Pool
 from decentralized.storage.checked_json import Count
 from decentralized.utils.errors import UsageError
+from decentralized.utils.wording import plain_name
 
 LABEL_KINDS = {"classification": "classes", "regression": "value"}  # as --label_kind calls them
 

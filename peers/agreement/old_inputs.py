@@ -12,12 +12,11 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from decentralized.data.columns.description import read_column
-from decentralized.data.columns.encoding import encode_values
 from decentralized.data.core.arrays import Arrays
 from decentralized.data.core.file_search import listed
 from decentralized.data.core.transforms import resize
-from decentralized.data.tables.table_files import plain_name
+from decentralized.extras.tables.columns.description import read_column
+from decentralized.extras.tables.columns.encoding import encode_values
 from decentralized.peers.agreement.common_columns import read_own_values
 from decentralized.peers.agreement.own_samples import OwnData, OwnTable
 from decentralized.training.core.data_split import load_data
@@ -25,6 +24,7 @@ from decentralized.training.core.meaning import Meaning
 from decentralized.training.core.start_model import read_meaning_of_file
 from decentralized.training.prediction.trained_model import model_file
 from decentralized.utils.errors import UsageError
+from decentralized.utils.wording import plain_name
 
 
 def read_old_meaning(folder: Path) -> Meaning:

@@ -13,14 +13,15 @@ from dataclasses import replace
 
 from torch.nn.functional import pad
 
+from decentralized.data.core.applied_corrections import Corrections
 from decentralized.data.core.arrays import Arrays
-from decentralized.data.corrections.corrected_data import apply_corrections
-from decentralized.data.corrections.correction_file import CorrectionFile, read_corrections
-from decentralized.data.corrections.label_cells import NameIndex, split_cell
-from decentralized.data.corrections.matching import Corrections, match_corrections
 from decentralized.data.tasks.classification import Classification
 from decentralized.data.tasks.multilabel import UNKNOWN, Multilabel
 from decentralized.data.tasks.task import Task
+from decentralized.extras.corrections.corrected_data import apply_corrections
+from decentralized.extras.corrections.correction_file import CorrectionFile, read_corrections
+from decentralized.extras.corrections.label_cells import NameIndex, split_cell
+from decentralized.extras.corrections.matching import match_corrections
 
 
 def correct_own_labels(arrays: Arrays, path: str, classes: Sequence[str] | None) -> tuple[Arrays, Corrections]:

@@ -14,13 +14,13 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from decentralized.data.checked.checked_parts import list_groups
-from decentralized.data.columns.row_parts import TEST_SHARE
 from decentralized.data.core.arrays import Arrays, Copies
 from decentralized.data.core.digests import digest_samples
 from decentralized.data.core.holdout import choose_strata, draw_by_content, validation_split
+from decentralized.data.core.sample_groups import list_groups
 from decentralized.data.duplicates import find_copies, say_shared_copies
 from decentralized.data.tasks.classification import Classification
+from decentralized.extras.tables.columns.row_parts import TEST_SHARE
 from decentralized.utils.process.notes import Note, NoteKind, get_kind
 from decentralized.utils.wording import count_noun
 

@@ -17,21 +17,21 @@ import pandas as pd
 import torch
 from torch import Tensor
 
-from decentralized.data.checked.checked_reading import choose_table_options, read_with_checks
-from decentralized.data.columns.column_file import request_features
-from decentralized.data.columns.description import Column
-from decentralized.data.columns.row_parts import LabelledRows, label_rows, leave_out_persons
-from decentralized.data.columns.row_sources import prepare_sources, read_sources
+from decentralized.data.core.applied_corrections import Corrections
 from decentralized.data.core.arrays import Arrays, ReadOptions
 from decentralized.data.core.file_search import listed
 from decentralized.data.core.holdout import TooFewSamples
-from decentralized.data.corrections.corrected_data import remove_left_out
-from decentralized.data.corrections.matching import Corrections
 from decentralized.data.fingerprint import take_fingerprint
 from decentralized.data.held_out_copies import leave_out_copies
 from decentralized.data.labelling.label_targets import encode_findings
-from decentralized.data.readers.feature_table import choose_columns, describe_tables
-from decentralized.data.tables.table_files import Table, plain_name
+from decentralized.extras.checked.checked_reading import choose_table_options, read_with_checks
+from decentralized.extras.corrections.corrected_data import remove_left_out
+from decentralized.extras.tables.columns.column_file import request_features
+from decentralized.extras.tables.columns.description import Column
+from decentralized.extras.tables.columns.row_parts import LabelledRows, label_rows, leave_out_persons
+from decentralized.extras.tables.columns.row_sources import prepare_sources, read_sources
+from decentralized.extras.tables.feature_table import choose_columns, describe_tables
+from decentralized.extras.tables.files.table_files import Table
 from decentralized.peers.agreement.own_corrections import correct_own_labels
 from decentralized.peers.agreement.own_parts import OldParts, divide_samples, draw_validation_set
 from decentralized.peers.upgrade import restore_reading
@@ -44,6 +44,7 @@ from decentralized.utils.digest import digest_json, digest_tensors
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.notes import NoteKind, get_kind
 from decentralized.utils.random import derive_seed
+from decentralized.utils.wording import plain_name
 
 KINDS = {"imagefolder": "images", "table": "a table", "text": "texts"}
 

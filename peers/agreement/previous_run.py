@@ -17,9 +17,9 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from decentralized.data.columns.row_digests import digest_texts
 from decentralized.data.core.arrays import Arrays
 from decentralized.data.core.digests import digest_samples, mix_digests
+from decentralized.extras.tables.columns.row_digests import digest_texts
 from decentralized.peers.agreement.old_inputs import prepare_inputs, read_old_meaning
 from decentralized.peers.agreement.own_parts import OldParts
 from decentralized.peers.agreement.own_samples import OwnData

@@ -10,8 +10,8 @@ from collections.abc import Iterator, Mapping, Sequence
 
 import numpy as np
 
-from decentralized.data.columns.encoding import YES_OR_NO
-from decentralized.data.columns.quantiles import count_on_grid, find_quantiles
+from decentralized.extras.tables.columns.encoding import YES_OR_NO
+from decentralized.extras.tables.columns.quantiles import count_on_grid, find_quantiles
 from decentralized.peers.exchange.pools import Disagreement, Pool
 from decentralized.utils.errors import show_text
 from decentralized.utils.process.notes import Note, NoteKind

@@ -18,9 +18,10 @@ from decentralized.data.tasks.task import Task
 from decentralized.peers.agreement.old_inputs import prepare_inputs
 from decentralized.peers.agreement.own_samples import OwnSamples
 from decentralized.training.core.prepared_job import Job
-from decentralized.training.measuring.final_result import FEWEST_TO_COMPARE, measure_lead
+from decentralized.training.measuring.final_result import measure_lead
 from decentralized.training.prediction.trained_model import TrainedModel, open_model
 from decentralized.utils.errors import UsageError
+from decentralized.utils.statistics import FEWEST_TO_COMPARE
 from decentralized.utils.wording import count_noun
 from decentralized.workers.evaluation import predictions
 

@@ -28,12 +28,13 @@ from decentralized.scoring.score_cache import write_sample_scores
 from decentralized.storage.folder_reader import RunFolder
 from decentralized.storage.run_files import read_predictions
 from decentralized.storage.score_files import describe_weights
-from decentralized.training.measuring.final_result import FEWEST_TO_COMPARE, measure_lead
+from decentralized.training.measuring.final_result import measure_lead
 from decentralized.training.storage.kept_models import read_model
 from decentralized.training.train_alone import guard_baseline
 from decentralized.training.trainer import Trainer, train
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.progress import say
+from decentralized.utils.statistics import FEWEST_TO_COMPARE
 from decentralized.workers.evaluation import predictions
 
 

@@ -14,17 +14,17 @@ from dataclasses import dataclass, field
 import torch
 from torch import Tensor
 
-from decentralized.communication.graph_files import ROW_SUM_TOLERANCE
+from decentralized.communication.matrix_checks import ROW_SUM_TOLERANCE
 from decentralized.data.core.batches import Batches
 from decentralized.data.dataset_loader import Dataset
 from decentralized.data.fingerprint import take_fingerprint
+from decentralized.extras.fitting_length import describe_changes
 from decentralized.peers.agreement.common_samples import Agreement, Outline, agree_on_samples, measure_moments
 from decentralized.peers.agreement.larger_owners import follow_larger_owners
 from decentralized.peers.agreement.own_samples import OwnSamples, read_own_samples
 from decentralized.peers.exchange.pools import Pool
 from decentralized.peers.learning.team_checks import compare_networks, compare_settings
 from decentralized.training.core.data_split import DataSplit
-from decentralized.training.core.fitting_length import describe_changes
 from decentralized.training.core.frozen_features import CONSTANT
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.protocols import check_algorithm

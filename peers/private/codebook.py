@@ -16,11 +16,12 @@ from pathlib import Path
 
 import numpy as np
 
-from decentralized.data.columns.description import LEFT_OUT
-from decentralized.data.tables.cell_values import EITHER, LARGEST, MARKS, NUMBERS
-from decentralized.data.tables.notation import OTHER, PROTECTED, spell_category, split_amount
-from decentralized.data.tables.table_files import plain_name, read_table, shortened
+from decentralized.extras.tables.columns.description import LEFT_OUT
+from decentralized.extras.tables.files.cell_values import EITHER, LARGEST, MARKS, NUMBERS
+from decentralized.extras.tables.files.notation import OTHER, PROTECTED, spell_category, split_amount
+from decentralized.extras.tables.files.table_files import read_table
 from decentralized.utils.errors import UsageError, show_text, unknown_name
+from decentralized.utils.wording import plain_name, shortened
 
 HEADER = ("column", "kind", "low", "high", "values", "notation", "unit", "missing", "remark")
 BETWEEN = "|"  # the values in one cell

@@ -18,15 +18,15 @@ from pathlib import Path
 import numpy as np
 import pandas as pd
 
-from decentralized.data.columns import guesses
-from decentralized.data.columns.description import LEFT_OUT, Choice, Column
-from decentralized.data.columns.encoding import read_values
-from decentralized.data.columns.row_sources import Source, join_cells, match_sources, read_sources
 from decentralized.data.core.arrays import ReadOptions
-from decentralized.data.labelling.column_roles import RoleRequest, decide_roles
-from decentralized.data.readers.feature_table import choose_columns, describe_tables
-from decentralized.data.tables.notation import name_alike, write_cells
-from decentralized.data.tables.table_files import Table
+from decentralized.extras.tables.columns import guesses
+from decentralized.extras.tables.columns.description import LEFT_OUT, Choice, Column
+from decentralized.extras.tables.columns.encoding import read_values
+from decentralized.extras.tables.columns.row_sources import Source, join_cells, match_sources, read_sources
+from decentralized.extras.tables.feature_table import choose_columns, describe_tables
+from decentralized.extras.tables.files.notation import name_alike, write_cells
+from decentralized.extras.tables.files.table_files import Table
+from decentralized.extras.tables.roles.column_roles import RoleRequest, decide_roles
 from decentralized.peers.private.codebook import BETWEEN, HEADER, REFUSED_KINDS, read_codebook
 from decentralized.utils.errors import UsageError, show_text
 from decentralized.utils.files import protect_cell, replaced

@@ -17,9 +17,9 @@ from typing import Any
 import numpy as np
 import torch
 
-from decentralized.data.columns.description import read_column
-from decentralized.data.columns.encoding import find_scaling
 from decentralized.data.core.transforms import clip_smoothly, standardize
+from decentralized.extras.tables.columns.description import read_column
+from decentralized.extras.tables.columns.encoding import find_scaling
 from decentralized.peers.private.private_pool import Contributions, PrivatePool
 
 SCALING_SHARE = 0.1  # of the budget

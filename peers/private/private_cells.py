@@ -14,16 +14,16 @@ from typing import Any
 
 import numpy as np
 
-from decentralized.data.columns.description import Column, Scale
-from decentralized.data.columns.encoding import Values, encode_values, place_categories
-from decentralized.data.columns.misleading_values import find_codes, is_constant
 from decentralized.data.core.file_search import listed
-from decentralized.data.tables.cell_values import EITHER
-from decentralized.data.tables.notation import NO_NUMBER, OTHER, UNKNOWN, spell_category, split_amount
-from decentralized.data.tables.table_files import shortened
+from decentralized.extras.tables.columns.description import Column, Scale
+from decentralized.extras.tables.columns.encoding import Values, encode_values, place_categories
+from decentralized.extras.tables.columns.misleading_values import find_codes, is_constant
+from decentralized.extras.tables.files.cell_values import EITHER
+from decentralized.extras.tables.files.notation import NO_NUMBER, OTHER, UNKNOWN, spell_category, split_amount
 from decentralized.peers.agreement.slips import make_slip
 from decentralized.peers.private.codebook import Codebook, CodedColumn, parse_number
 from decentralized.peers.private.private_rows import Cell, Row, Tally
+from decentralized.utils.wording import shortened
 
 PLAIN_NUMBER = re.compile(r"-?[0-9]{1,15}(\.[0-9]{1,20})?")
 THREE_ZEROS = re.compile(r"(-?[0-9]+)[.,]000")

@@ -21,13 +21,14 @@ from itertools import dropwhile, islice
 from pathlib import Path
 from typing import Any, NamedTuple
 
+from decentralized.data.core.earlier_runs import leave_out_runs
 from decentralized.data.core.file_search import SYSTEM_FILES, displayable, listed, visible
-from decentralized.data.tables.arrow_files import class_names
-from decentralized.data.tables.earlier_runs import leave_out_runs
-from decentralized.data.tables.nested_cells import write_cell
-from decentralized.data.tables.table_files import LINES, long_cells, plain_name
+from decentralized.extras.tables.files.arrow_files import class_names
+from decentralized.extras.tables.files.nested_cells import write_cell
+from decentralized.extras.tables.files.table_files import LINES, long_cells
 from decentralized.utils.errors import UsageError, check_installed, in_short
 from decentralized.utils.files import read_bytes
+from decentralized.utils.wording import plain_name
 
 Cell = str | float  # a float is a fraction that the file stores as a number, so that its decimal mark is not in doubt
 Wanted = Sequence[Sequence[str]]  # for each column that is read, the names that it may have, the preferred one first

@@ -30,13 +30,13 @@ from torch import Tensor
 
 from decentralized.data.core.arrays import ReadOptions
 from decentralized.data.core.file_search import displayable
-from decentralized.data.labelling.column_roles import TEXT_COLUMNS, RoleRequest, TableKind
-from decentralized.data.labelling.manifest_table import MANIFEST
-from decentralized.data.labelling.sample_list import PARTS
+from decentralized.data.labelling.sample_list import MANIFEST, PARTS
 from decentralized.data.readers.image_files import Reading, check_memory, fitted, picture_suffixes, read_picture
-from decentralized.data.readers.tokens import LEARNED, Tokenizer, rules_of
-from decentralized.data.tables.notation import UNKNOWN
-from decentralized.data.tables.table_files import shortened, text_of
+from decentralized.extras.hub.hub_files import CONFIG, read_settings
+from decentralized.extras.tables.files.notation import UNKNOWN
+from decentralized.extras.tables.files.table_files import text_of
+from decentralized.extras.tables.roles.column_roles import TEXT_COLUMNS, RoleRequest, TableKind
+from decentralized.extras.texts.tokens import LEARNED, Tokenizer, rules_of
 from decentralized.networks.input_size import read_input_size
 from decentralized.peers.private import private_rows
 from decentralized.peers.private.codebook import Codebook, count_features
@@ -44,8 +44,8 @@ from decentralized.peers.private.private_cells import encode_rows, place_labels,
 from decentralized.peers.private.private_rows import BrokenTable, Row, Tally, Wanted
 from decentralized.utils.args import Config
 from decentralized.utils.errors import UsageError
-from decentralized.utils.hub import CONFIG, read_settings
 from decentralized.utils.process.machine import cores
+from decentralized.utils.wording import shortened
 
 TEST_SHARE = 0.2
 NO_PERSON = {*UNKNOWN, "none", "unknown", "-"}  # placeholders, which would merge different persons

@@ -16,12 +16,12 @@ from typing import Any
 import torch
 from torch import Tensor
 
-from decentralized.data.columns.encoding import find_scaling
 from decentralized.data.core.arrays import Arrays
 from decentralized.data.core.kinds import Tokens
 from decentralized.data.dataset_loader import Dataset
 from decentralized.data.fingerprint import take_fingerprint
 from decentralized.data.tasks.classification import Classification
+from decentralized.extras.tables.columns.encoding import find_scaling
 from decentralized.peers.private.noisy_scaling import Layer, Scaling, TableScaling
 from decentralized.peers.private.private_samples import SampleForm
 from decentralized.training.core.data_split import DataSplit

@@ -20,10 +20,10 @@ from torch import Tensor
 from decentralized.attribution import harm
 from decentralized.data.core.file_search import listed
 from decentralized.labels.checked_run import CheckedRun
+from decentralized.labels.checked_samples import has_picked_checks
 from decentralized.labels.label_check import judge_labels, list_samples, make_check
 from decentralized.labels.label_listing import describe_removal, list_caveats
 from decentralized.labels.label_noise import OtherOwners
-from decentralized.labels.refit.picked_checks import has_picked_checks
 from decentralized.labels.sample_record import SampleRecord
 from decentralized.peers.exchange.pools import Pool
 from decentralized.peers.learning.own_results import pool_recognized, prepare_own_check

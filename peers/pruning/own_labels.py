@@ -8,9 +8,9 @@ from pathlib import Path
 
 import numpy as np
 
+from decentralized.labels.checked_samples import has_picked_checks
 from decentralized.labels.earlier_corrections import tabulate_for_review
 from decentralized.labels.label_results import write_results
-from decentralized.labels.refit.picked_checks import has_picked_checks
 from decentralized.labels.returned.cleaned_table import tabulate_cleaned
 from decentralized.labels.returned.given_back import read_user_data, write_next_checks
 from decentralized.labels.sample_record import SampleRecord

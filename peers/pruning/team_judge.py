@@ -1,7 +1,7 @@
 """``--check_with`` between owners: each judges its own labels by the ridge regression of all owners' training images.
 
 An owner computes its own features. One masked sum gives it the others' sums of that regression. All further steps are
-those of a simulation (labels/pretrained_judge.py), on its own images alone.
+those of a simulation (extras/judge/pretrained_judge.py), on its own images alone.
 
 The difference of two sums can reveal single samples. So a run sends one for each judge, and later prunings read it
 from the journal.
@@ -17,9 +17,10 @@ import torch
 from torch import Tensor
 from torch.nn.functional import one_hot
 
+from decentralized.extras.judge.judge_features import compute_features
+from decentralized.extras.judge.pretrained_judge import check_with_features, replace_inputs
 from decentralized.labels.checked_run import CheckedRun
 from decentralized.labels.label_noise import OtherOwners
-from decentralized.labels.pretrained_judge import check_with_features, replace_inputs
 from decentralized.labels.related_samples import merge_frames
 from decentralized.labels.sample_record import SampleRecord
 from decentralized.peers.exchange.masks import TENSORS
@@ -27,7 +28,6 @@ from decentralized.peers.exchange.pools import LinkedPool, TeamRefusal
 from decentralized.peers.learning.exposed_samples import find_exposure
 from decentralized.peers.learning.team_job import TeamJob
 from decentralized.peers.pruning.pruning_request import Judge, check_judges_work
-from decentralized.scoring.judge_features import compute_features
 from decentralized.training.core.frozen_features import CONSTANT
 from decentralized.training.protocols.ridge import Sums, solve_ridge, standardize_sums
 from decentralized.utils.errors import UsageError

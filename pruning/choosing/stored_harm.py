@@ -16,8 +16,8 @@ from decentralized.attribution import harm
 from decentralized.attribution.harm import Harm, HarmTest
 from decentralized.attribution.method import has_own_test, weigh_workers
 from decentralized.labels.checked_run import prepare_check
+from decentralized.labels.checked_samples import has_picked_checks
 from decentralized.labels.record_store import load_record, read_parts, store_parts
-from decentralized.labels.refit.picked_checks import has_picked_checks
 from decentralized.labels.sample_record import SampleRecord
 from decentralized.pruning.rules.influential import measure_sizes
 from decentralized.scoring.method_limits import select_options

@@ -4,14 +4,12 @@ from __future__ import annotations
 
 from typing import Any
 
-from decentralized.data.corrections.correction_file import BY_MODEL
-from decentralized.data.tables.table_files import one_line
+from decentralized.labels.checked_samples import can_refit
 from decentralized.labels.earlier_corrections import tabulate_for_review
 from decentralized.labels.label_check import check_task
 from decentralized.labels.label_listing import describe_counts, format_cell
 from decentralized.labels.label_results import write_results
 from decentralized.labels.record_store import load_record
-from decentralized.labels.refit.checked_judgement import can_refit
 from decentralized.labels.sample_record import SampleRecord
 from decentralized.pruning.jobs.cleaned_run import count_suspects, retrain_cleaned
 from decentralized.pruning.jobs.publishing import publish_run
@@ -20,12 +18,14 @@ from decentralized.pruning.stage2.stage2_plan import can_stage1_stand_in
 from decentralized.pruning.stage2.stage2_record import Origin
 from decentralized.pruning.stage2.stage2_settings import read_basis
 from decentralized.scoring.stage1 import open_finished_run
+from decentralized.storage.cleaned_columns import BY_MODEL
 from decentralized.storage.cleaned_files import find_latest
 from decentralized.storage.folder_reader import RunFolder
 from decentralized.storage.sentences import align_columns
 from decentralized.training.core.data_split import load_data
 from decentralized.training.train_alone import train_baselines
 from decentralized.utils.config.pruning_flags import PruningConfig
+from decentralized.utils.wording import one_line
 
 LONGEST_CELL = 48  # letters in the terminal
 

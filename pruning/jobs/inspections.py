@@ -8,7 +8,7 @@ from typing import Any
 from decentralized.pruning.jobs import prune
 from decentralized.pruning.jobs.dropped_workers import find_named_workers
 from decentralized.pruning.stage2.folders import check_stage2
-from decentralized.scoring import audit, edges, explain, reliability
+from decentralized.scoring import audit, edges, reliability
 from decentralized.scoring.stage1 import FinishedRun, Stage1
 from decentralized.storage import score_sentences
 from decentralized.storage.folder_reader import RunFolder
@@ -17,13 +17,15 @@ from decentralized.storage.stopwatch import AUDITING, count_time
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.train_alone import train_baselines
 from decentralized.utils.config.pruning_flags import PruningConfig
+from decentralized.utils.registry import call_extra
 from decentralized.visualization.reading.alone_comparison import choose_comparison, describe_alone_comparison
 
 
 def check_command(config: PruningConfig) -> None:
     """Refuse what would otherwise fail only after stage 1."""
     check_stage2(config)
-    explain.check_queries(config.explain)
+    if config.explain:
+        call_extra("check_queries", config.explain)
 
 
 def introduce_training(config: PruningConfig, job: Job) -> None:
@@ -56,14 +58,7 @@ def inspect_stage1(stage1: Stage1) -> dict[str, Any]:
         helped_E = edge_scores.helped_TE.sum(0)
         print(score_sentences.describe_edge_scores(helped_E, edge_scores.sender_E, edge_scores.receiver_E, owners))
     if config.explain:
-        queries = explain.find_queries(stage1, config.explain)
-        record = explain.explain(stage1, queries)
-        print(explain.summarize_explanations(record, stage1))
-        if config.plots:
-            from decentralized.visualization.plots.explanations import plot_explanations
-
-            doubt = reliability.find_doubt(stage1, stage1.config.explains_by or record["method"])
-            plot_explanations(record, *queries.prepare_plot(stage1.job), stage1.folder / "explain.png", doubt)
+        call_extra("show_explanations", stage1)
     return results
 
 

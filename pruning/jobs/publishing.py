@@ -5,12 +5,10 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Any
 
-from decentralized.data.checked.checked_reading import OF_USERS
 from decentralized.labels.sample_record import SampleRecord
 from decentralized.pruning.jobs.inspections import has_advice
 from decentralized.pruning.jobs.prune import write_node_view
 from decentralized.pruning.outputs.across_seeds import SUMMARIES, summarize_comparisons
-from decentralized.pruning.outputs.judge_advice import advise_judge_network
 from decentralized.pruning.outputs.removal_reasons import read_used_record
 from decentralized.pruning.outputs.stage2_results import publish_stage2
 from decentralized.pruning.stage2.folders import comparison_name
@@ -31,6 +29,7 @@ from decentralized.storage.score_files import name_with_formula
 from decentralized.storage.sentences import announce_drawing, compare_forecasts, describe_old_report
 from decentralized.storage.worker_sentences import describe_worker_verdict
 from decentralized.utils.process.shell_words import quote_word
+from decentralized.utils.registry import OF_USERS, call_extra
 
 
 def publish_run(stage1: FinishedRun, results: dict[str, Any], check: SampleRecord | None = None) -> None:
@@ -48,7 +47,7 @@ def publish_run(stage1: FinishedRun, results: dict[str, Any], check: SampleRecor
     if data_lines and (check or (has_advice(stage1) and config.dataset_name in OF_USERS)):
         print("\n".join(data_lines))
     if data_lines and config.check_with:
-        for line in advise_judge_network(stage1, check or read_used_record(stage1), comparison):
+        for line in call_extra("advise_judge_network", stage1, check or read_used_record(stage1), comparison):
             print(line)
     if isinstance(stage1, Stage1) and (comparison or config.drop_workers):
         print_worker_verdict(RunFolder(stage1.folder))

@@ -6,5 +6,4 @@
     worker_table.py     workers.csv
     removal_reasons.py  cleaned.csv, with the reason why a sample went; row_changes.py: the reasons of earlier stages
     across_seeds.py     the summary of several seeds
-    judge_advice.py     the commands that train a better judge's network, and that predict
 """

@@ -8,7 +8,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, TypeVar
 
-from decentralized.data.corrections.sample_lists import stamp_data
+from decentralized.data.id_lists import stamp_data
 from decentralized.pruning.stage2 import continuation, folders
 from decentralized.pruning.stage2.placed_plan import TrainingPlan
 from decentralized.scoring.stage1 import FinishedRun, Stage1

@@ -17,8 +17,8 @@ import pandas as pd
 
 from decentralized.data.tasks.task import Task
 from decentralized.labels.checked_run import prepare_check
+from decentralized.labels.checked_samples import has_picked_checks
 from decentralized.labels.record_store import load_record
-from decentralized.labels.refit.picked_checks import has_picked_checks
 from decentralized.pruning.choosing.sample_table import list_rules
 from decentralized.pruning.choosing.stored_harm import explain_missing_harm, finds_harmful_samples, ignores_sign
 from decentralized.pruning.stage2.fallback import should_fall_back

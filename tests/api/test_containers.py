@@ -16,7 +16,7 @@ from decentralized.api import take_data
 from decentralized.api.inputs.held_data import HeldData
 from decentralized.communication.topology import Topology
 from decentralized.data.core.arrays import ReadOptions
-from decentralized.data.readers.text_dataset import text
+from decentralized.extras.texts.text_dataset import text
 from decentralized.storage.run_files import read_json
 from decentralized.utils.errors import UsageError
 from tests.api.small_data import OWNERS, QUICK, make_blobs, make_images, make_reviews, make_rows

@@ -10,7 +10,7 @@ import decentralized as dl
 from decentralized.api.inputs.user_frames import collect_frames
 from decentralized.data.core.arrays import ReadOptions
 from decentralized.utils.errors import UsageError
-from tests.data.columns.made_up import ROWS, make_people, read
+from tests.extras.tables.columns.made_up import ROWS, make_people, read
 
 QUICK = {"epochs": 2, "quiet": True, "threads": 1, "compare_alone": False}
 FEW = {**QUICK, "workers": 2, "partition": "iid"}

@@ -11,9 +11,10 @@ import torch
 import decentralized as dl
 from decentralized.api.inputs.chosen_rows import save_choice
 from decentralized.api.inputs.user_data import GivenData
-from decentralized.data.corrections.sample_lists import check_stamp, match_list, stamp_data
 from decentralized.data.dataset_loader import Dataset
+from decentralized.data.id_lists import check_stamp, stamp_data
 from decentralized.data.tasks.classification import Classification
+from decentralized.extras.corrections.sample_lists import match_list
 from decentralized.pruning.stage2 import stage2_run
 from decentralized.training.core.new_labels import read_new_labels
 from decentralized.training.storage.resolve import resolve_command

@@ -6,7 +6,7 @@ import torch
 from torch.utils.data import DataLoader, TensorDataset
 
 import decentralized as dl
-from decentralized.scoring.explain import spread_over_classes
+from decentralized.extras.explain import spread_over_classes
 from tests.api.test_influence_properties import assert_same, name_classes
 
 y = torch.arange(90) % 3

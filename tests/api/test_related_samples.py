@@ -7,7 +7,7 @@ from decentralized.api.inputs.user_data import register_data
 from decentralized.api.inputs.user_frames import collect_frames
 from decentralized.data.core.arrays import ReadOptions
 from decentralized.data.core.holdout import split_validation, validation_split
-from tests.data.columns.test_persons import WHO, make_visits
+from tests.extras.tables.columns.test_persons import WHO, make_visits
 
 
 def count_divided(given, unit_k):

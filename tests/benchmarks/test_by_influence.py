@@ -4,7 +4,7 @@ import pytest
 
 from decentralized.benchmarks.pruning import by_influence, full_size, harm_errors, people_labels
 from tests.command import SMALL, load
-from tests.data.checked.cheap_tables import FLAGS, make_animals
+from tests.extras.checked.cheap_tables import FLAGS, make_animals
 
 pytestmark = pytest.mark.slow
 

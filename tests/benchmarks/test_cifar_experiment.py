@@ -17,7 +17,7 @@ from decentralized.utils.config.parser import parse
 from decentralized.utils.config.pruning_flags import PruningConfig
 from tests import ROOT
 from tests.command import refused
-from tests.networks.test_published_networks import publish
+from tests.extras.hub.test_published_networks import publish
 from tests.training import test_published_pairs as published
 
 

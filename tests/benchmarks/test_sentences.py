@@ -6,8 +6,8 @@ import os
 import pytest
 
 from decentralized.benchmarks.learning.sentences import main
+from decentralized.extras.hub.hub_files import read_tokenizer
 from decentralized.utils.errors import UsageError
-from decentralized.utils.hub import read_tokenizer
 from tests import import_beside_torchvision
 
 

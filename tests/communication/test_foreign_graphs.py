@@ -4,7 +4,7 @@ import networkx as nx
 import numpy as np
 import pytest
 
-from decentralized.communication.graph_files import read_topology_file
+from decentralized.extras.tables.graph_files import read_topology_file
 from decentralized.training.core.data_split import split_data
 from decentralized.training.protocols.gossip import PushSum
 from decentralized.training.setup.build import build

@@ -2,10 +2,10 @@
 
 import pandas as pd
 
-from decentralized.data.columns.row_sources import Source, match_sources
 from decentralized.data.dataset_loader import load_dataset
-from decentralized.data.tables.headers import name_table
-from decentralized.data.tables.table_files import read_table
+from decentralized.extras.tables.columns.row_sources import Source, match_sources
+from decentralized.extras.tables.files.headers import name_table
+from decentralized.extras.tables.files.table_files import read_table
 from decentralized.utils.process.notes import Note, NoteKind, get_fact, get_kind
 
 

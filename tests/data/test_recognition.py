@@ -131,7 +131,7 @@ def test_other_tables_have_a_column_to_predict(tmp_path):
 def test_a_text_on_one_line_is_not_taken_for_a_wide_table(tmp_path, monkeypatch):
     """Which took minutes to read."""
     fill(tmp_path, "book.txt", content="in the beginning " * 99)
-    monkeypatch.setattr("decentralized.data.recognition.read_table", None)
+    monkeypatch.setattr("decentralized.extras.file_kinds.read_table", None)
     assert recognize(str(tmp_path)) == "text"
 
 

@@ -13,11 +13,11 @@ from decentralized.api.inputs.user_data import GivenData, register_data
 from decentralized.data import dataset_loader
 from decentralized.data.core.arrays import Arrays, Owners
 from decentralized.data.dataset_loader import load_dataset
-from decentralized.data.readers.audio import spectrogram
 from decentralized.data.tasks.classification import Classification
+from decentralized.extras.audio.audio import spectrogram
 from decentralized.utils.registry import DATASETS
-from tests.data.readers.test_sound import read_wav
 from tests.data.sound_files import sound_folder
+from tests.extras.audio.test_sound import read_wav
 
 
 @pytest.fixture

@@ -9,8 +9,8 @@ import torch
 
 import decentralized as dl
 from decentralized.data.core.arrays import ReadOptions
-from decentralized.data.corrections.sample_lists import read_entries
-from decentralized.data.readers.time_series.series_files import read_series
+from decentralized.extras.corrections.sample_lists import read_entries
+from decentralized.extras.time_series.series_files import read_series
 from decentralized.federated.exchange import configuration
 from decentralized.utils.errors import UsageError
 from tests.command import load, same_tensors, train

@@ -7,12 +7,12 @@ import pytest
 
 import decentralized as dl
 from decentralized import check_labels, main
-from decentralized.data.corrections.correction_file import read_corrections
-from decentralized.data.corrections.matching import match_corrections
+from decentralized.extras.corrections.correction_file import read_corrections
+from decentralized.extras.corrections.matching import match_corrections
 from decentralized.training.core.data_split import load_data
 from decentralized.utils.args import Config
 from tests.command import arguments, prune, refused, train
-from tests.data.checked.cheap_tables import make_animals, read_csv
+from tests.extras.checked.cheap_tables import make_animals, read_csv
 
 CHECK = "part,sample,source,owner,label,suggested,probability"
 CLEANED = "source,label,corrected_label,corrected_probability,is_checked,is_called_wrong,label_reason"

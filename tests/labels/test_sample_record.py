@@ -23,7 +23,7 @@ from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.registry import get_selection_entry
 from decentralized.visualization.report import write_report
 from tests.command import prune
-from tests.data.checked.cheap_tables import FLAGS, NAMES, check_rows, make_animals
+from tests.extras.checked.cheap_tables import FLAGS, NAMES, check_rows, make_animals
 
 
 @pytest.fixture

@@ -15,7 +15,14 @@ from decentralized.training.setup.build import build
 from decentralized.utils.args import Config
 from decentralized.utils.config.parser import make_config
 from tests.command import train
-from tests.labels.made_up_judge import JUDGE, SMALL, count_wrong_labels, make_features, use_made_up_judge, write_scenes
+from tests.extras.judge.made_up_judge import (
+    JUDGE,
+    SMALL,
+    count_wrong_labels,
+    make_features,
+    use_made_up_judge,
+    write_scenes,
+)
 
 
 def group_frames(scenes, frames, labels=None):

@@ -7,10 +7,10 @@ from hypothesis import given, settings, strategies as st
 from torch import nn
 from torch.func import functional_call
 
+from decentralized.extras.time_series.recurrent import Recurrent
 from decentralized.networks import features, head, load_model
 from decentralized.networks.architectures.cnn import smooth_variant
 from decentralized.networks.architectures.mlp import mlp
-from decentralized.networks.architectures.recurrent import Recurrent
 from decentralized.utils.errors import UsageError
 from decentralized.utils.registry import NETWORKS
 from tests.small_networks import shrink_networks

@@ -8,8 +8,8 @@ import pandas as pd
 import pytest
 import torch
 
-from decentralized.data.columns.quantiles import measure_scale
 from decentralized.data.core.kinds import Images
+from decentralized.extras.tables.columns.quantiles import measure_scale
 from decentralized.peers.agreement import joint_counts
 from decentralized.peers.exchange.pools import Disagreement
 from decentralized.peers.links.owner_keys import make_key
@@ -140,7 +140,7 @@ def test_images_get_the_classes_colours_and_scaling_of_all(tmp_path):
 
 @pytest.mark.slow
 def test_texts_of_any_length_with_a_tokenizer_from_a_file(tmp_path):
-    from decentralized.data.readers.tokens import Tokenizer
+    from decentralized.extras.texts.tokens import Tokenizer
 
     words = {"good": "fine and lovely", "bad": "awful and broken"}
     (tmp_path / "tokenizer.json").write_text(Tokenizer.learned(words.values(), 300).rules)

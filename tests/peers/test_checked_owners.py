@@ -3,9 +3,9 @@
 import pandas as pd
 import pytest
 
-from decentralized.labels.refit import checked_correction
+from decentralized.extras.checked.refit import checked_correction
 from tests.command import load
-from tests.data.checked.cheap_tables import check_rows, find_rows, make_animals, read_csv
+from tests.extras.checked.cheap_tables import check_rows, find_rows, make_animals, read_csv
 from tests.peers.teams import SmallTeam
 
 FLAGS = "--model linear --epochs 8 --local_steps 4 --lr 0.1 --optimizer sgd"

@@ -4,11 +4,11 @@ import pytest
 import torch
 
 import decentralized as dl
+from decentralized.extras.tables import table_defaults
 from decentralized.peers.exchange.post import FINISH
 from decentralized.peers.owner_pruning import prune_together
 from decentralized.peers.pruning.pruning_request import Pruning
 from decentralized.training.storage import checkpoint
-from decentralized.utils.config import defaults
 from tests.command import load, metrics, summary
 from tests.peers.teams import Killed, SmallTeam
 from tests.peers.test_same_bits import check_same_bits
@@ -21,7 +21,7 @@ FLAGS = "--model mlp_table --lr 0.1"
 
 @pytest.fixture(autouse=True)
 def short_default(monkeypatch):
-    monkeypatch.setattr(defaults, "choose_table_epochs", lambda *_: EPOCHS)
+    monkeypatch.setattr(table_defaults, "choose_table_epochs", lambda *_: EPOCHS)
 
 
 def make_team(folder, flags=FLAGS, **terms):

@@ -5,7 +5,7 @@ import pandas as pd
 import pytest
 
 from decentralized.peers.exchange.pools import Disagreement, LocalPool
-from tests.data.columns.test_persons import DRINKS, UNKNOWN_NAMES
+from tests.extras.tables.columns.test_persons import DRINKS, UNKNOWN_NAMES
 from tests.peers.teams import SmallTeam, make_patients
 
 pytestmark = [

@@ -8,7 +8,7 @@ import numpy as np
 import pytest
 
 import decentralized as dl
-from decentralized.data.columns import person_words
+from decentralized.extras.tables.columns import person_words
 from decentralized.peers.__main__ import main
 from decentralized.peers.owner_pruning import prune_together
 from decentralized.peers.owner_state import read_folder_owner

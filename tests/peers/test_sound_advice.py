@@ -7,6 +7,8 @@ import numpy as np
 import pytest
 
 from decentralized.data import cache_command
+from decentralized.extras.export.model_notes import describe_outputs
+from decentralized.extras.personal.personal_files import personalize_model
 from decentralized.peers.officer_page import write_officer_page
 from decentralized.peers.owner_folder import keep_warnings
 from decentralized.peers.owner_run import Choices, read_owner
@@ -15,8 +17,6 @@ from decentralized.peers.private.codebook import read_codebook
 from decentralized.peers.private.codebook_draft import draft_codebook
 from decentralized.storage.run_files import read_summary, write_json
 from decentralized.storage.run_result import Metric
-from decentralized.training.exporting.model_notes import describe_outputs
-from decentralized.training.personal.personal_files import personalize_model
 from decentralized.training.prediction.trained_model import open_model
 from decentralized.training.storage.checkpoint import count_bytes, snapshot
 from decentralized.visualization.reading.own_table import MODELS, advise_owner, measure_row

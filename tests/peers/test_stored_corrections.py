@@ -8,7 +8,7 @@ import decentralized as dl
 from decentralized.peers.__main__ import main
 from decentralized.visualization.report import write_report
 from tests import ROOT
-from tests.data.checked.cheap_tables import make_animals
+from tests.extras.checked.cheap_tables import make_animals
 from tests.peers.teams import SmallTeam
 from tests.released.corrected_team import NAMES
 

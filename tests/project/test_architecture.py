@@ -20,15 +20,17 @@ from tests import ROOT
 # From the bottom up. A folder imports only itself and folders that come before it.
 FOLDERS = """
     utils utils/process storage utils/config
-    data/tasks data/core data/tables data/annotations data/exports data/labelling data/columns data/readers
-    data/readers/time_series data/corrections data/checked data/preparation data
+    data/tasks data/core data/labelling data/readers data
     communication attribution networks/architectures networks workers/engines workers workers/parallel
-    training/core training/prediction training/personal training/exporting
-    training/protocols training/setup training/storage
-    training/measuring training/remote training scoring
+    training/core training/prediction training/protocols training/setup training/storage
+    training/measuring training scoring
     visualization/drawing visualization/reading visualization/plots visualization/report visualization
-    labels labels/refit labels/returned
+    labels labels/returned
     pruning/rules pruning/choosing pruning/stage2 pruning/outputs pruning pruning/jobs experiments
+    extras/tables/files extras/annotations extras/annotations/exports extras/tables/roles extras/tables/columns
+    extras/tables extras/file_tables extras/image_collections extras/hub extras/texts extras/audio extras/time_series
+    extras/corrections extras/checked extras/simple_models extras/personal extras/checked/refit extras/judge
+    extras/clusters extras/prediction extras extras/export
     valuation homogeneous/report homogeneous ledger/signing ledger/checking ledger/payment ledger
     federated federated/app
     peers/links peers/exchange peers/agreement peers/learning peers/private peers/pruning peers
@@ -39,7 +41,7 @@ FOLDERS = """
 """.split()
 PACKAGES = {folder.split("/")[0] for folder in FOLDERS}
 SEES_ONLY = {  # packages that see less than all that is below them
-    "communication": ("utils/", "storage/", "data/tables/"),
+    "communication": ("utils/", "storage/"),
     "attribution": ("utils/", "storage/", "communication/"),
     "networks": ("utils/", "storage/"),
     "visualization": ("utils/", "storage/"),
@@ -50,7 +52,9 @@ LAYER_OF_FILE = {  # files that lie where readers look for them, and count as pa
     "utils/influence.py": "attribution", "visualization/plot_utils.py": "visualization/plots",
     "pruning/choosing/kept_samples.py": "pruning/stage2", "pruning/choosing/ratio_choice.py": "pruning/stage2",
     "peers/upgrade.py": "peers/links", "peers/owner_state.py": "peers/exchange",  # the steps of a team ask them
-    "training/grid.py": "experiments",  # a documented command
+    "training/grid.py": "experiments", "data/index.py": "extras", "data/resize.py": "extras",  # documented commands
+    "training/predict.py": "extras", "training/export.py": "extras/export", "training/job.py": "extras",
+    "extras/sample_length.py": "extras/tables", "extras/fitting_length.py": "extras/tables",  # of texts and audio
     "decentralized/module_finder.py": "utils",  # python -m needs it before any package
 }  # fmt: skip
 # Of these names the folder says which file is meant.
@@ -134,8 +138,6 @@ def imports(path: Path, at_start: bool = False, types: bool = False) -> set[str]
 def may_import(user: Path, used: Path) -> bool:
     """Return whether one file may import another, by their paths in the repository."""
     user, used = (Path(LAYER_OF_FILE.get(path.as_posix(), path.parent), path.name) for path in (user, used))
-    if {user.parent.as_posix(), used.parent.as_posix()} == {"labels", "labels/refit"}:  # one layer
-        return True
     package, other = user.parts[0], used.parts[0]
     if package != other and package in APPLICATIONS and other in APPLICATIONS:
         return False
@@ -344,7 +346,7 @@ def test_one_file_knows_the_names_of_a_runs_files():
     """But for the table of figures, whose entries name the files that they need."""
     names = {entry.name.name for entry in vars(RunFolder).values() if isinstance(getattr(entry, "name", None), Path)}
     names = {name for name in names if "." in name}
-    allowed = ("storage/folder_reader.py", "utils/hub.py", "visualization/plots/figures.py", "benchmarks/")
+    allowed = ("storage/folder_reader.py", "extras/hub/hub_files.py", "visualization/plots/figures.py", "benchmarks/")
     wrong = [
         f"{path.relative_to(ROOT)}:{node.lineno}"
         for path in FILES if not path.relative_to(ROOT).as_posix().startswith(allowed)
@@ -375,7 +377,7 @@ def test_the_fixed_file_names_are_there():
     ("training/trainer.py", "workers/worker_vision.py", True),
     ("workers/worker_vision.py", "training/trainer.py", False),
     ("data/core/arrays.py", "data/dataset_loader.py", False), ("visualization/runs.py", "data/cache.py", False),
-    ("ledger/demo.py", "valuation/study.py", False), ("communication/topology.py", "data/tables/table_files.py", True),
+    ("ledger/demo.py", "valuation/study.py", False), ("scoring/stage1.py", "extras/explain.py", False),
 ])  # fmt: skip
 def test_wrong_directions_are_found(user, used, is_allowed):
     assert may_import(Path(user), Path(used)) == is_allowed

@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 import torch
 
+from decentralized.extras.clusters.job_files import KINDS, Recipe, recipes_in, result_path
 from decentralized.homogeneous import experiment
 from decentralized.homogeneous.__main__ import main as homogeneous
 from decentralized.homogeneous.agent import load_agent
@@ -16,7 +17,6 @@ from decentralized.homogeneous.args import PaperConfig
 from decentralized.storage.formats import FORMAT
 from decentralized.storage.run_files import write_json
 from decentralized.training.job import main as run_jobs
-from decentralized.training.remote.job_files import KINDS, Recipe, recipes_in, result_path
 from decentralized.training.setup.build import build
 from decentralized.utils.args import Config
 from decentralized.utils.digest import digest_json

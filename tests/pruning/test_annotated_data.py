@@ -11,8 +11,8 @@ import decentralized as dl
 from decentralized import main_pruned
 from decentralized.training import predict
 from tests.command import load
-from tests.data.checked.cheap_tables import FLAGS, check_rows, make_animals, read_csv
 from tests.data.exports import encode_picture, save
+from tests.extras.checked.cheap_tables import FLAGS, check_rows, make_animals, read_csv
 
 pytestmark = pytest.mark.slow
 AUTO = "--pruning_algorithm if --train_ratio auto --no-control --run_name run --quiet".split()

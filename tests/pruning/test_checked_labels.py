@@ -13,7 +13,7 @@ from decentralized import check_labels, main, main_pruned
 from decentralized.training import predict
 from decentralized.utils.errors import UsageError
 from tests.command import arguments, load, prune, refused, same_tensors
-from tests.data.checked.cheap_tables import FLAGS, check_rows, find_rows, make_animals, read_csv
+from tests.extras.checked.cheap_tables import FLAGS, check_rows, find_rows, make_animals, read_csv
 
 TABLE, TRUE = make_animals()
 RELABEL = "--wrong_labels", "relabel"

@@ -173,7 +173,7 @@ def test_each_model_reads_a_sample_once_while_samples_are_chosen(tmp_path, monke
         return plain(samples, ids)
 
     monkeypatch.setattr(Samples, "plain", count_readings)
-    limit_changes = "decentralized.labels.refit.checked_judgement.limit_changes"
+    limit_changes = "decentralized.extras.checked.refit.checked_judgement.limit_changes"
     monkeypatch.setattr(limit_changes, lambda _, first, *rest: first)
     select_kept_samples(stage1, "if", "auto")
     for ids in stage1.job.train_ids, stage1.job.val_ids:

@@ -10,9 +10,9 @@ import torch
 
 from decentralized import main, main_pruned
 from decentralized.attribution import kfac
+from decentralized.extras.checked.refit import checked_judgement, further_evidence
 from decentralized.labels.checked_run import prepare_check
 from decentralized.labels.label_check import check_labels
-from decentralized.labels.refit import checked_judgement, further_evidence
 from decentralized.labels.sample_record import Rule
 from decentralized.pruning.choosing import stored_harm
 from decentralized.pruning.choosing.kept_samples import select_kept_samples

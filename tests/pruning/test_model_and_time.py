@@ -19,7 +19,7 @@ from decentralized.utils.process.progress import LogBar
 from decentralized.visualization.reading.run_rows import find_runs
 from decentralized.visualization.report import write_report
 from tests.command import arguments, load, prune, refused
-from tests.data.checked.cheap_tables import FLAGS, check_rows, make_animals
+from tests.extras.checked.cheap_tables import FLAGS, check_rows, make_animals
 
 TABLE, TRUE = make_animals()
 

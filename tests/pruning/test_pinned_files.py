@@ -15,7 +15,7 @@ import pandas as pd
 import pytest
 
 from decentralized import main_pruned
-from tests.data.checked.cheap_tables import FLAGS, NAMES, check_rows, make_animals
+from tests.extras.checked.cheap_tables import FLAGS, NAMES, check_rows, make_animals
 
 PINNED = Path(__file__).with_name("pinned_files.json.xz")
 CASES = ["expert", "none", "val"]  # the checked labels

@@ -12,7 +12,7 @@ import subprocess
 from pathlib import Path
 
 from tests import ROOT
-from tests.data.checked.cheap_tables import check_rows, make_animals
+from tests.extras.checked.cheap_tables import check_rows, make_animals
 from tests.released.interrupted_team import OWN_FLAGS, OWNERS, find_free_address
 from tests.released.masked_teams import remove_traces, run_together
 

@@ -15,7 +15,7 @@ import numpy as np
 from PIL import Image
 
 from tests import ROOT
-from tests.networks.test_published_networks import publish
+from tests.extras.hub.test_published_networks import publish
 from tests.released.interrupted_team import OWN_FLAGS, OWNERS, find_free_address
 from tests.released.masked_teams import remove_traces, run_together
 

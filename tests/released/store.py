@@ -161,7 +161,7 @@ def hub(folder: Path) -> list[str]:
 
 def checked(folder: Path) -> list[str]:
     """Write cheap labels, and a sheet with checked ones."""
-    from tests.data.checked.cheap_tables import make_animals
+    from tests.extras.checked.cheap_tables import make_animals
 
     folder.mkdir(parents=True)
     animals, true = make_animals(300)
@@ -175,7 +175,7 @@ def checked(folder: Path) -> list[str]:
 
 def groups(folder: Path) -> list[str]:
     """Write cheap labels in groups, with a column of checked ones."""
-    from tests.data.checked.cheap_tables import check_rows, make_animals
+    from tests.extras.checked.cheap_tables import check_rows, make_animals
 
     folder.mkdir(parents=True)
     animals = check_rows(*make_animals(400), count=202)
@@ -185,7 +185,7 @@ def groups(folder: Path) -> list[str]:
 
 def write_judged_images(folder: Path) -> list[str]:
     """Write coloured images, with every fifth training image misfiled, and beside them a tiny judge."""
-    from tests.networks.test_published_networks import publish
+    from tests.extras.hub.test_published_networks import publish
 
     draw, colours = np.random.default_rng(0), ("red", "green", "blue")
     for i, part in enumerate(["train"] * 150 + ["val"] * 60 + ["test"] * 30):
@@ -215,7 +215,7 @@ def write_bursts(folder: Path) -> list[str]:
 
 def store_bursts(folder: Path) -> None:
     """Prune the bursts early, and correct them in another run with a tiny judge."""
-    from tests.networks.test_published_networks import publish
+    from tests.extras.hub.test_published_networks import publish
 
     command = ["main_pruned.py", *COMMON, *write_bursts(folder / "data" / "bursts"), "--results_dir", str(folder)]
     run([*command, *EARLY, "--run_name", "early"])

@@ -9,7 +9,7 @@ from PIL import Image
 import decentralized as dl
 from decentralized.commands import load_command
 from decentralized.utils.errors import UsageError
-from tests.training.test_hub_runs import CLASSES, IMAGES, own_cache, prepare  # noqa: F401, a fixture
+from tests.extras.hub.test_hub_runs import CLASSES, IMAGES, own_cache, prepare  # noqa: F401, a fixture
 
 pytestmark = [pytest.mark.slow, pytest.mark.filterwarnings("ignore:the model always gives")]
 

@@ -2,9 +2,9 @@
 
 from unittest.mock import Mock
 
-from decentralized.data.tables import header_rows, headers
+from decentralized.extras.tables.files import header_rows, headers
 from tests.command import train
-from tests.data.checked.cheap_tables import make_animals
+from tests.extras.checked.cheap_tables import make_animals
 
 
 def test_each_cell_of_a_header_is_judged_once(tmp_path, monkeypatch):

@@ -9,10 +9,10 @@ import torch
 
 import decentralized as dl
 from decentralized import main, main_pruned
+from decentralized.extras.texts.ignored_padding import find_ignored_padding
 from decentralized.networks import find_head, load_model, read_trained
 from decentralized.storage.run_files import read_predictions
 from decentralized.training.core.frozen_features import BATCH, FrozenNetwork
-from decentralized.training.core.text_batches import find_ignored_padding
 from decentralized.training.prediction.trained_model import open_model
 from decentralized.training.setup.build import build
 from decentralized.utils.args import Config

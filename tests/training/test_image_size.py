@@ -10,7 +10,7 @@ from decentralized.networks.input_size import read_input_size
 from decentralized.storage.run_files import read_json
 from tests import import_beside_torchvision
 from tests.command import refused
-from tests.networks.test_published_networks import publish
+from tests.extras.hub.test_published_networks import publish
 from tests.peers.teams import SmallTeam
 
 pytestmark = pytest.mark.slow

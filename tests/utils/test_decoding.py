@@ -5,8 +5,9 @@ import warnings
 import pytest
 
 from decentralized.data.core.arrays import ReadOptions
-from decentralized.data.corrections.sample_lists import check_stamp, read_entries
-from decentralized.data.readers.text_dataset import text
+from decentralized.data.id_lists import check_stamp
+from decentralized.extras.corrections.sample_lists import read_entries
+from decentralized.extras.texts.text_dataset import text
 from decentralized.utils.decoding import read_decoded
 from decentralized.utils.errors import UsageError
 

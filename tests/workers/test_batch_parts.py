@@ -9,11 +9,11 @@ import torch
 
 from decentralized import main
 from decentralized.benchmarks.speed.training_probes import IMAGE_SHAPES, build_model
+from decentralized.extras.clusters.job_files import Recipe
 from decentralized.networks import load_model
 from decentralized.scoring.recorded_run import RecordedRun
 from decentralized.scoring.retrain import retrain
 from decentralized.training.protocols import load_protocol
-from decentralized.training.remote.job_files import Recipe
 from decentralized.training.setup.build import build
 from decentralized.training.setup.execution import Execution
 from decentralized.training.storage import checkpoint

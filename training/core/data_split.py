@@ -15,38 +15,31 @@ from typing import Any, TypeVar
 import torch
 from torch import Tensor
 
-from decentralized.data.checked.checked_reading import read_with_checks, restore_given_tests
+from decentralized.data.core.applied_corrections import Corrections
+from decentralized.data.core.arrays import NOBODY
 from decentralized.data.core.direction import has_direction
 from decentralized.data.core.file_search import listed
 from decentralized.data.core.given_form import Unscaled
 from decentralized.data.core.holdout import subset, validation_split
-from decentralized.data.corrections.corrected_data import apply_corrections, remove_left_out
-from decentralized.data.corrections.correction_file import read_corrections
-from decentralized.data.corrections.matching import Corrections, match_corrections
-from decentralized.data.corrections.sample_lists import check_stamp, match_list, stamp_data
 from decentralized.data.corruption import corrupt
 from decentralized.data.dataset_loader import Dataset, load_dataset
-from decentralized.data.duplicates import say_copies
-from decentralized.data.fingerprint import take_fingerprint
 from decentralized.data.held_out_copies import leave_out_copies
+from decentralized.data.id_lists import check_stamp, read_ids, stamp_data
 from decentralized.data.partition import owners_by_size, partition
-from decentralized.data.readers.tokens import rules_of
-from decentralized.training.core.fitting_length import fit_lengths
 from decentralized.training.core.image_size import choose_image_size, is_enlarged_by_network
 from decentralized.training.core.new_labels import read_new_labels, replace_labels
-from decentralized.training.core.start_model import choose_read_options, find_start
-from decentralized.training.core.validation_set import advise_more_validation
+from decentralized.training.core.start_model import find_start
 from decentralized.utils.args import Config, ShardFlags
 from decentralized.utils.config import defaults
 from decentralized.utils.config.augmentation import may_augment_photos
 from decentralized.utils.config.data_flags import ReaderFlags
 from decentralized.utils.config.fields import select_group
-from decentralized.utils.config.network_kinds import models_language
+from decentralized.utils.config.subject import find_subject
 from decentralized.utils.errors import UsageError, spell_flags
 from decentralized.utils.process.command import compute_once
 from decentralized.utils.process.progress import say_once
 from decentralized.utils.random import derive_seed
-from decentralized.utils.registry import NETWORKS, get_reader_name, is_published_data
+from decentralized.utils.registry import NETWORKS, call_extra, is_published_data
 from decentralized.utils.wording import count_noun
 
 C = TypeVar("C", bound=Config)
@@ -82,11 +75,8 @@ def load_data(config: Config, **more: Any) -> Dataset:
     however many runs it builds."""
     name = config.dataset_name
     options = {**select_group(config, ReaderFlags), "seconds": config.sound_seconds, **more}
-    if get_reader_name(name) == "text":
-        options |= {"language": models_language(config.model), "tokenizer": rules_of(config.tokenizer)}
-        options.setdefault("are_owners_workers", config.partition == "natural")
-    if (start := find_start(config)) is not None:
-        options |= choose_read_options(config, start)
+    start = find_start(config)
+    options = find_subject(name).choose_read_options(config, options, start.reading if start else {})
     if options["image_size"] and is_enlarged_by_network(config):
         options.setdefault("may_stay_small", True)
     if not config.scale:
@@ -94,22 +84,14 @@ def load_data(config: Config, **more: Any) -> Dataset:
         if start is not None and "form" in start.reading:
             takes_any_shape = not start.reading["form"]["is_image"]
         options["unscaled"] = Unscaled(takes_any_shape, getattr(torch, config.dtype))
-    read = partial(read_checked_data if config.checked_labels else read_data, config, options)
-    return compute_once("data set", (name, config.dataset_path, options, config.checked_labels), read)
+    read = partial(call_extra, "read_checked_data") if config.checked_labels or config.label_column else read_data
+    key = name, config.dataset_path, options, config.checked_labels
+    return compute_once("data set", key, partial(read, config, options))
 
 
 def read_data(config: Config, options: dict[str, Any]) -> Dataset:
-    """Return the data set as its reader gives it, with test labels that no model has written."""
-    dataset = load_dataset(config.dataset_name, config.dataset_path, progress=not config.quiet, **options)
-    restored = restore_given_tests(config, dataset)
-    return dataset if restored is dataset else dataclasses.replace(restored, fingerprint=take_fingerprint(restored))
-
-
-def read_checked_data(config: Config, options: dict[str, Any]) -> Dataset:
-    """Return the data set with its ``--checked_labels``."""
-    dataset = read_with_checks(config, lambda checked_options: read_data(config, options | checked_options))
-    notes = tuple(dict.fromkeys((*dataset.notes, *say_copies(dataset))))
-    return dataclasses.replace(dataset, notes=notes, fingerprint=take_fingerprint(dataset))
+    """Return the data set as its reader gives it."""
+    return load_dataset(config.dataset_name, config.dataset_path, progress=not config.quiet, **options)
 
 
 def split_ids(config: Config, dataset: Dataset) -> tuple[Tensor, Tensor]:
@@ -132,7 +114,7 @@ def resolve_workers(config: C) -> C:
     """Return the configuration with what it leaves to the data: the size of samples, its number of workers, the
     network, the length of the run and the smallest shard."""
     config = choose_image_size(config, load_data)
-    config = fit_lengths(config, load_data)
+    config = find_subject(config.dataset_name).fit_flags(config, load_data)
     config = count_workers(config)
     if not defaults.needs_data_size(config):
         return config
@@ -168,24 +150,20 @@ def count_workers(config: C) -> C:
     for each owner of training samples."""
     if config.num_workers is not None:
         return config
-    dataset = load_data(config)
+    dataset, subject = load_data(config), find_subject(config.dataset_name)
     if dataset.owners is None:
-        remedies = dict.fromkeys(("imagefolder", "audiofolder"), ", or name the owners in a manifest.csv")
-        remedies |= dict.fromkeys(("text", "table"), ", or name the --owner_column")
         raise UsageError(
             f"--partition natural needs data with owners, and {config.dataset_name} has none: add --num_workers N to "
-            f"divide the samples{remedies.get(get_reader_name(config.dataset_name), '')}"
+            f"divide the samples{subject.advise_owners(config.dataset_name)}"
         )
     train_ids, _ = split_ids(config, dataset)
     found = set(owners_by_size(dataset.owners.owner_n[train_ids].numpy()))
-    from decentralized.data.columns.row_parts import NOBODY  # loads pandas
-
     left_out = [name for g, name in enumerate(dataset.owners.names) if g not in found and name != NOBODY]
     if len(found) == 1:
-        what = "time series" if get_reader_name(config.dataset_name) == "timeseries" else "owner"
         name = dataset.owners.names[next(iter(found))]
         warnings.warn(
-            f"there is one {what} ({name}), so there is one worker: --num_workers N divides the samples among N",
+            f"there is one {subject.owner} ({name}), so there is one worker: --num_workers N divides the samples "
+            "among N",
             stacklevel=2,
         )
     if left_out:
@@ -221,10 +199,7 @@ def split_data(config: Config) -> DataSplit:
     )
     split = DataSplit(dataset, train_ids, val_ids, shards, owners, corruption, has_direction=is_directed)
     if config.corrections:  # after all draws, so that parts and shards are those of the run that was reviewed
-        corrections = match_corrections(read_corrections(config.corrections), dataset)
-        split = correct_split(split, corrections)
-        is_corrected_s = corrections.is_changed_s | corrections.is_left_out_s
-        say_samples(config, "corrections", is_corrected_s.nonzero()[0].tolist(), dataset)
+        split = call_extra("correct_split", config, split)
     if config.new_labels:
         ids, labels = read_new_labels(config.new_labels, split.dataset)
         say_samples(config, "new_labels", ids.tolist(), dataset)
@@ -249,29 +224,6 @@ def forget_restored_flips(split: DataSplit, original_targets_n: Tensor) -> DataS
         return split
     flipped = [i for i in split.corruption["flipped"] if split.dataset.targets_n[i] != original_targets_n[i]]
     return dataclasses.replace(split, corruption=split.corruption | {"flipped": flipped})
-
-
-def correct_split(split: DataSplit, corrections: Corrections) -> DataSplit:
-    """Return the split with the new labels, and without the samples that are left out."""
-    dataset = apply_corrections(split.dataset, corrections)
-    shards = [remove_left_out(shard, corrections) for shard in split.shards]
-    for k, shard in enumerate(shards):
-        if len(shard) == 0:
-            name = dataset.owners.names[split.owners[k]] if split.owners and dataset.owners else f"worker {k}"
-            raise UsageError(f"--corrections leaves out all samples of {name}: keep some.")
-    val_ids = remove_left_out(split.val_ids, corrections)
-    if len(val_ids) == 0:
-        advice = advise_more_validation(dataset)
-        raise UsageError(f"--corrections leaves out all validation samples: keep some, or {advice}.")
-    corruption = split.corruption
-    if corruption:  # a label that was flipped on purpose and then corrected is no longer one to find
-        is_corrected_s = corrections.is_changed_s | corrections.is_left_out_s
-        corruption = corruption | {"flipped": [i for i in corruption["flipped"] if not is_corrected_s[i]]}
-    train_ids = remove_left_out(split.train_ids, corrections)
-    return DataSplit(
-        dataset, train_ids, val_ids, shards, split.owners, corruption,
-        corrections=corrections, all_test_inputs=split.dataset.test_inputs_m, has_direction=split.has_direction,
-    )  # fmt: skip
 
 
 def check_inputs_differ(dataset: Dataset, train_ids: Tensor) -> None:
@@ -307,7 +259,7 @@ def prune_shards(config: Config, split: DataSplit, kept_ids: Tensor | None) -> l
 
 def read_dropped_ids(config: Config, dataset: Dataset) -> list[int]:
     """Return the ids that ``--drop_samples`` names, without those of test samples."""
-    ids = match_list("--drop_samples", config.drop_samples, dataset) if config.drop_samples else []
+    ids = read_ids("--drop_samples", config.drop_samples, dataset) if config.drop_samples else []
     return [i for i in ids if i < len(dataset.targets_n)]
 
 
@@ -315,7 +267,7 @@ def resolve_samples(config: Config, flag: str, dataset: Dataset, train_ids: Tens
     """Return the ids that the file of a flag names, and say which samples they are. Test samples have none."""
     path = getattr(config, flag)
     check_stamp(f"--{flag}", path, stamp_data(dataset.fingerprint, dataset.sources))
-    ids = torch.tensor(match_list(f"--{flag}", path, dataset), dtype=torch.int64)
+    ids = torch.tensor(read_ids(f"--{flag}", path, dataset), dtype=torch.int64)
     say_samples(config, flag, ids.tolist(), dataset)
     warn_of_other_ids(f"--{flag}", ids, train_ids)
     return ids[ids < len(dataset.targets_n)]

@@ -13,9 +13,8 @@ import dataclasses
 import torch
 from torch import Tensor
 
-from decentralized.data.corrections.matching import parse_whole
-from decentralized.data.corrections.sample_lists import check_stamp, stamp_data
 from decentralized.data.dataset_loader import Dataset
+from decentralized.data.id_lists import check_stamp, parse_whole, stamp_data
 from decentralized.utils.decoding import read_lines
 from decentralized.utils.errors import UsageError, name_flag
 from decentralized.utils.wording import count_noun

@@ -19,8 +19,8 @@ from torch import Tensor, nn
 
 from decentralized.communication.topology import Topology
 from decentralized.communication.virtual_time import VirtualTime
+from decentralized.data.core.applied_corrections import Corrections
 from decentralized.data.core.batches import Adjustment, Batches, Samples
-from decentralized.data.corrections.matching import Corrections
 from decentralized.data.dataset_loader import Dataset
 from decentralized.training.core.data_split import read_dropped_ids
 from decentralized.training.core.frozen_features import FrozenNetwork

@@ -10,18 +10,15 @@ import dataclasses
 import re
 import warnings
 from collections import defaultdict
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from pathlib import Path
-from typing import Any
 
 import torch
 from torch import Tensor
 
-from decentralized.data.columns.description import name_parts
 from decentralized.data.core.file_search import listed
-from decentralized.data.core.kinds import Images, Sequences, Tokens, find_kind
+from decentralized.data.core.kinds import Images, Tokens, find_kind
 from decentralized.data.dataset_loader import Dataset
-from decentralized.data.tables.table_files import plain_name
 from decentralized.data.tasks.regression import Regression
 from decentralized.networks.model_files import read_metadata
 from decentralized.networks.weight_files import read_state
@@ -29,11 +26,11 @@ from decentralized.training.core.meaning import IN_STATE, Meaning, decode_meanin
 from decentralized.utils.args import Config
 from decentralized.utils.errors import UsageError, spell_flags
 from decentralized.utils.process.command import compute_once
-from decentralized.utils.registry import NETWORKS, get_reader_name
+from decentralized.utils.registry import NETWORKS, call_extra
+from decentralized.utils.wording import plain_name
 
 FAR = 30.0  # deviations between two means, or the ratio of two deviations: such values are hardly the same quantity
 OTHER_UNITS = 10.0  # the ratio of deviations that suffices where most of three or more features have it
-WITHOUT_IMAGES = ("text", "table", "timeseries", "air", "audiofolder")
 USUAL_RANGES = ((0.0, 1.0), (0.0, 255.0))  # of pixels: two ways to write the same image
 SETTINGS = {"sample_rate": "--sample_rate", "seconds": "--sound_seconds", "fit": "--image_fit", "history": "--history"}
 NUMBERED = re.compile(r"(?:LABEL_)?(\d+)")  # how classes are called that have no names
@@ -63,18 +60,6 @@ def read_meaning_of_file(path: Path) -> Meaning | None:
     return compute_once("meaning of weights", path, read)
 
 
-def choose_read_options(config: Config, start: Meaning) -> dict[str, Any]:
-    """Return the options by which a reader gives samples as the model knows them."""
-    reading, name = start.reading, get_reader_name(config.dataset_name)
-    if name == "text" and "tokenizer" in reading:
-        return {"tokenizer": reading["tokenizer"]}
-    if name == "table" and reading.get("kind") == "table":
-        return {"known_columns": reading.get("known_columns") or reading["columns"]}
-    if name not in WITHOUT_IMAGES and "size" in reading:
-        return {"image_size": config.image_size or reading["size"], "image_fit": config.image_fit or reading.get("fit")}
-    return {}
-
-
 def adapt_data(config: Config, dataset: Dataset, start: Meaning) -> tuple[Dataset, Tensor, Tensor]:
     """Return the data with the columns and the units of a model, and the means and deviations [C] that scale their
     inputs. Warn of what cannot be matched."""
@@ -98,8 +83,8 @@ def adapt_data(config: Config, dataset: Dataset, start: Meaning) -> tuple[Datase
             warn_unmatched(f"it was trained with {spell_flags(flag)} {then}, not {now}")
     dataset = keep_units(dataset, start)
     if kind is Tokens:
-        return keep_length(config, dataset, start), *own
-    return keep_pixels(dataset, start) if kind is Images else keep_columns(dataset, start)
+        return call_extra("keep_length", config, dataset, start), *own
+    return keep_pixels(dataset, start) if kind is Images else call_extra("keep_columns", dataset, start)
 
 
 def warn_unmatched(what: str) -> None:
@@ -125,79 +110,6 @@ def keep_pixels(dataset: Dataset, start: Meaning) -> tuple[Dataset, Tensor, Tens
     return dataset, start.mean_C * factor + (low - new_low) / (new_high - new_low), start.std_C * factor
 
 
-def keep_columns(dataset: Dataset, start: Meaning) -> tuple[Dataset, Tensor, Tensor]:
-    """Match the features of the data to the inputs of a trained model, by name or else by order.
-
-    Return the data, whose reading records the match, and the means and deviations [C] that scale the inputs."""
-    F = dataset.channels
-    model_names = start.reading.get("inputs") or name_features(start.reading, len(start.mean_C))
-    data_names = name_features(dataset.reading, F)
-    has_both_names = bool(model_names and data_names)
-
-    # 1. Find the feature for each input of the model.
-    places = match_names(model_names, data_names) if has_both_names else []
-    is_renamed = False
-    if _has_match_by_name(model_names, places):
-        warn_of_features(model_names, data_names, places)
-    elif F == Sequences(start.input_shape, start.reading).raw_shape[1]:
-        places = start.reading.get("places") or list(range(F))
-        is_renamed = has_both_names
-        if is_renamed:
-            warn_unmatched("it knows none of these columns by name, so they are taken in their order")
-    else:
-        warn_unmatched(f"it takes {len(start.mean_C)} features and these data have {F} others, which are scaled anew")
-        return dataset, dataset.mean_C, dataset.std_C
-
-    # 2. Choose the scaling, and record the match.
-    reading, mean_C, std_C = choose_scaling(dataset, start, places, is_renamed)
-    if model_names and model_names != data_names and not is_renamed:
-        reading["inputs"] = model_names
-        if start.reading.get("kind") == reading.get("kind") == "table":  # a later table may have all of them again
-            reading["known_columns"] = start.reading.get("known_columns") or start.reading["columns"]
-    if places != list(range(F)):
-        reading |= {"places": places, "width": F}
-    return dataclasses.replace(dataset, reading=reading), mean_C, std_C
-
-
-def _has_match_by_name(model_names: Sequence[str], places: Sequence[int]) -> bool:
-    """Return whether the data have at least one of the model's inputs. A name that begins with # does not count."""
-    return any(place >= 0 and not name.startswith("#") for name, place in zip(model_names, places, strict=False))
-
-
-def warn_of_features(known: Sequence[str], names: Sequence[str], places: Sequence[int]) -> None:
-    """Name the features that only the model knows, and those that only the data have."""
-    if missing := [name for name, place in zip(known, places, strict=True) if place < 0]:
-        warn_unmatched(f"these data lack {listed(missing, most=5)}, which it takes for missing values")
-    used_places = set(places)
-    if unknown := [name for place, name in enumerate(names) if place not in used_places]:
-        warn_unmatched(f"it has no input for {listed(unknown, most=5)}, so this is left out")
-
-
-def choose_scaling(
-    dataset: Dataset, start: Meaning, places: list[int], is_renamed: bool
-) -> tuple[dict[str, Any], Tensor, Tensor]:
-    """Return the reading of the data, and the means and deviations [C] for the inputs of a model: its own, unless the
-    features at ``places`` seem to have other units."""
-    reading = dict(dataset.reading)
-    own_linear = reading.pop("linear", ())
-    is_there_C = torch.tensor(places) >= 0
-    mean_C = dataset.mean_C[places].where(is_there_C, start.mean_C)
-    std_C = dataset.std_C[places].where(is_there_C, start.std_C)
-    is_far = are_far(start.mean_C[is_there_C], start.std_C[is_there_C], mean_C[is_there_C], std_C[is_there_C])
-    if have_other_units(start.std_C[is_there_C], std_C[is_there_C]) or (is_far and is_renamed):
-        warn_unmatched("these inputs seem to have other units, so they are scaled anew")
-        if linear := [[places.index(place), *rest] for place, *rest in own_linear if place in places]:
-            reading["linear"] = linear
-        return reading, mean_C, std_C
-    if "is_robust" in reading or start.reading.get("is_robust"):  # its inputs are clipped as they were
-        reading["is_robust"] = bool(start.reading.get("is_robust"))
-    if "linear" in start.reading:
-        reading["linear"] = start.reading["linear"]
-    if is_far:
-        warn_unmatched("some inputs are far from those that it knows, and keep its scaling: check their units")
-    return reading, start.mean_C, start.std_C
-
-
 def keep_units(dataset: Dataset, start: Meaning) -> Dataset:
     """Return the data with values that are standardized as those were that the model has learned."""
     old, new = start.task, dataset.task
@@ -221,21 +133,6 @@ def keep_units(dataset: Dataset, start: Meaning) -> Dataset:
     return dataclasses.replace(dataset, task=task)
 
 
-def keep_length(config: Config, dataset: Dataset, start: Meaning) -> Dataset:
-    """Return the data with texts that are filled up to the length that the model reads, within ``--context``."""
-    if "tokenizer" not in dataset.reading or dataset.task.kind == "language":
-        return dataset
-    T, then = dataset.inputs_n.shape[1], start.input_shape[0]
-    if T > then:
-        warn_unmatched(f"it has read the first {then} tokens of a text, and now reads {T} (--context)")
-    more = (0, max(0, min(then, config.context) - T))
-    inputs_n, test_inputs_m = (
-        torch.nn.functional.pad(part, more, value=dataset.vocabulary - 1)
-        for part in (dataset.inputs_n, dataset.test_inputs_m)
-    )
-    return dataclasses.replace(dataset, inputs_n=inputs_n, test_inputs_m=test_inputs_m)
-
-
 def are_far(mean_C: Tensor, std_C: Tensor, new_mean_C: Tensor, new_std_C: Tensor) -> bool:
     """Return whether any new values lie far from the old ones, or vary far more. Constants have the deviation 1."""
     is_far_C = ((new_mean_C - mean_C).abs() > FAR * std_C) | ((new_std_C > FAR * std_C) & (new_std_C != 1))
@@ -247,13 +144,6 @@ def have_other_units(std_C: Tensor, new_std_C: Tensor) -> bool:
     ratio_C = (new_std_C / std_C)[(std_C != 1) & (new_std_C != 1)]
     factor = OTHER_UNITS if len(ratio_C) > 2 else FAR
     return 2 * max(int((ratio_C > factor).sum()), int((ratio_C < 1 / factor).sum())) > len(ratio_C)
-
-
-def name_features(reading: Mapping[str, Any], count: int) -> list[str]:
-    """Return the names of the features of sequences; none where their columns have no names. What the reader of series
-    adds to the columns is numbered."""
-    names = [name for column in reading.get("columns") or () for name in name_parts(column)]
-    return [*names, *(f"#{k + 1}" for k in range(count - len(names)))] if names else []
 
 
 def match_names(wanted: Sequence[str], given: Sequence[str]) -> list[int]:

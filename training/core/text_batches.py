@@ -9,30 +9,12 @@ Legend: m texts, T tokens with padding, F features.
 from __future__ import annotations
 
 import torch
-from torch import Tensor, nn
-
-from decentralized.networks.architectures.hub_wrappers import TextClassifier
-from decentralized.networks.architectures.transformer import Transformer
+from torch import Tensor
 
 # The last batch of each length is filled up with copies, so larger batches waste more than they gain on a CPU.
 TOKENS_IN_BATCH = 288
 LONG_TEXT = 64  # tokens, from which a text goes alone: few others have its length, and a batch gains little
 TEXTS_IN_GROUP = 4  # matrix products may round the rows beyond a multiple of four differently
-
-
-def find_ignored_padding(body: nn.Module, T: int) -> int | None:
-    """Return the token that pads texts, if the network gives the same features without it. FNet, for one, does not."""
-    if not isinstance(body, TextClassifier | Transformer):
-        return None
-    padded_1T = torch.full((1, T), body.filling)
-    padded_1T[0, 0] = body.filling // 2  # any word
-    padded_1F = body(padded_1T)
-    try:
-        unpadded_1F = body(padded_1T[:, :1])
-    except RuntimeError:  # it pools neighbouring tokens, and needs more of them
-        return None
-    is_ignored = (padded_1F - unpadded_1F).norm() <= 1e-4 * padded_1F.norm()
-    return body.filling if is_ignored else None
 
 
 def measure_lengths(tokens_mT: Tensor, padding: int) -> Tensor:

@@ -6,10 +6,8 @@ Legend: D floats a row, C outputs, m test samples.
 from __future__ import annotations
 
 import itertools
-import math
 import warnings
-from collections.abc import Mapping, Sequence
-from functools import partial
+from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any
 
@@ -20,13 +18,7 @@ from decentralized.data.tasks.task import Task
 from decentralized.networks import save_model
 from decentralized.networks.frozen_parts import list_shared_tensors
 from decentralized.storage.folder_reader import RunFolder
-from decentralized.storage.run_files import (
-    read_predictions,
-    read_result,
-    write_confusion,
-    write_json,
-    write_predictions,
-)
+from decentralized.storage.run_files import write_confusion, write_json, write_predictions
 from decentralized.storage.run_result import Interval
 from decentralized.storage.sentences import (
     describe_constant_answer,
@@ -36,21 +28,16 @@ from decentralized.storage.sentences import (
 from decentralized.training.core.attack_advice import advise_against_attack
 from decentralized.training.core.meaning import Meaning
 from decentralized.training.core.prepared_job import Job
-from decentralized.training.measuring import simple_models
 from decentralized.training.measuring.finetune import finetune
 from decentralized.training.measuring.guessing import is_guessing
 from decentralized.training.measuring.model_check import check_model_file
-from decentralized.training.measuring.own_tests import save_alone_tests, save_personal_tests
 from decentralized.training.measuring.owner_figures import Answers, compute_answers, measure_owners
 from decentralized.training.measuring.run_end import RunEnd
-from decentralized.training.measuring.simple_costs import choose_budget
-from decentralized.training.measuring.simple_models import predict_by_simple_models
-from decentralized.training.personal.all_owners import make_personal_models
-from decentralized.training.personal.owners import Owner
 from decentralized.training.setup.privacy import spent, steps_made
 from decentralized.utils.errors import ConstantAnswerWarning
 from decentralized.utils.process.progress import say_once
-from decentralized.utils.statistics import FEWEST_TO_COMPARE, paired_interval
+from decentralized.utils.registry import call_extra
+from decentralized.utils.statistics import paired_interval
 from decentralized.workers.engines.row_layout import constants_of
 from decentralized.workers.worker_vision import Fleet
 
@@ -78,76 +65,10 @@ def measure_lead(task: Task, a_m: np.ndarray, b_m: np.ndarray, targets_m: np.nda
     return mean, mean - half, mean + half
 
 
-def measure_balanced_lead(a_m: np.ndarray, b_m: np.ndarray, targets_m: np.ndarray) -> Interval:
-    """Return the balanced accuracy of the predictions a minus that of b, with a paired interval.
-
-    Each class counts half a sample more on which only a is right, and half a sample on which only b is. Otherwise a
-    rare class, on whose few samples both happen to agree, would add no uncertainty."""
-    variances = []
-    for c in np.unique(targets_m):
-        is_a_right, is_b_right = a_m[targets_m == c] == c, b_m[targets_m == c] == c
-        count = len(is_a_right) + 1
-        gained = (np.sum(is_a_right & ~is_b_right) + 0.5) / count
-        lost = (np.sum(is_b_right & ~is_a_right) + 0.5) / count
-        variances.append((gained + lost - (gained - lost) ** 2) / count)
-    mean = simple_models.score_balanced_accuracy(a_m, targets_m) - simple_models.score_balanced_accuracy(b_m, targets_m)
-    half = 1.96 * float(np.sqrt(sum(variances))) / len(variances)
-    return mean, mean - half, mean + half
-
-
-def compare_with_simple_models(job: Job, predicted_m: np.ndarray | None, budget: float = math.inf) -> dict[str, Any]:
-    """Return what summary.json says of simple models that learn from the same samples, and of the lead over them that
-    the model with these predictions has (None: the result is a mean over several models). ``budget``: the seconds that
-    they may take."""
-    data, targets_m = job.dataset, job.dataset.test_targets_m.numpy()
-    ids = job.train_ids[job.sample_weights_n[job.train_ids] > 0]
-    # With --class_weights they get the same weights, and are compared by balanced accuracy: plain accuracy favours a
-    # model that misses the rare classes.
-    is_weighted = job.config.class_weights
-    key = "simple_models"
-    fit_models = partial(predict_by_simple_models, data, ids, quiet=job.config.quiet, budget=budget)
-    outcomes: Mapping[str, np.ndarray | None]
-    if is_weighted:
-        weights_n = job.samples.task.weights(job.samples.targets_n).cpu()[ids].numpy()
-        outcomes = fit_models(weights_n)
-    elif outcomes := simple_models.predict_by_simple_forecasts(data, ids):
-        key = "simple_forecasts"
-    else:
-        outcomes = fit_models()
-
-    comparison: dict[str, Any] = {}
-    if left_out := [name for name, one_m in outcomes.items() if one_m is None]:
-        comparison["simple_models_left_out"] = left_out
-    predictions = {name: one_m for name, one_m in outcomes.items() if one_m is not None}
-    if not predictions:
-        return comparison
-
-    score = simple_models.score_balanced_accuracy if is_weighted else data.task.score
-    comparison[key] = {name: score(one_m, targets_m) for name, one_m in predictions.items()}
-    if is_weighted:
-        comparison["compared_by"] = "balanced_accuracy"
-    if predicted_m is not None and len(targets_m) >= FEWEST_TO_COMPARE:
-        lead = measure_balanced_lead if is_weighted else partial(measure_lead, data.task)
-        comparison["leads"] = {name: list(lead(predicted_m, one_m, targets_m)) for name, one_m in predictions.items()}
-    return comparison
-
-
-def add_simple_models(job: Job, run_dir: Path) -> None:
-    """Give a finished run the simple models that it has left out, if ``--all_simple_models`` asks for them."""
-    if not job.config.all_simple_models:
-        return
-    stage = RunFolder(run_dir)
-    summary = read_result(run_dir)
-    if stage.is_alone or not summary.pop("simple_models_left_out", None):
-        return
-    predicted_m = read_predictions(run_dir)[1] if stage.predictions_path.is_file() else None
-    write_json(stage.summary_path, summary | compare_with_simple_models(job, predicted_m))
-
-
 def find_constant_answer(job: Job, predicted_m: np.ndarray) -> str | None:
     """Return the answer of a model that gives the same one for all test samples, although their targets differ."""
     task, targets_m = job.dataset.task, job.dataset.test_targets_m
-    if task.kind == "language" or len(task.strata(targets_m).unique()) < 2:
+    if task.per_position or len(task.strata(targets_m).unique()) < 2:
         return None
     if not np.allclose(predicted_m, predicted_m[0], rtol=1e-6, atol=0):
         return None
@@ -186,11 +107,12 @@ def mean_of(found: list[dict[str, Any]]) -> dict[str, Any]:
 
 
 def save_result(
-    job: Job, fleet: Fleet, end: RunEnd, run_dir: Path, is_lead: bool = True, personal_owners: Sequence[Owner] = ()
-) -> dict[str, Any]:
+    job: Job, fleet: Fleet, end: RunEnd, run_dir: Path, is_lead: bool = True,
+    fit_personal: Callable[[Tensor], None] | None = None,
+) -> dict[str, Any]:  # fmt: skip
     """Return the summary of a run's end. The leading process writes it, with model.safetensors, predictions.npz and,
     where there are classes, confusion.npz. Where results are means over the workers' own models, no predictions are
-    written. ``personal_owners``: those who get a personal model."""
+    written. ``fit_personal``: makes the personal models from the run's model."""
     summary = end.summarize(job)
     model_1D = end.models.model_1D
     is_one_model = not end.models.is_mean_of_workers
@@ -206,7 +128,6 @@ def save_result(
         summary["byzantine"] = {"workers": list(job.byzantine.workers), "attack": job.byzantine.attack}
     if remedy := advise_against_attack(job):
         summary["attack_remedy"] = remedy
-    save_alone_tests(job, fleet, RunFolder(run_dir), is_lead)
     if not is_lead:
         return summary
     data, task = job.dataset, job.dataset.task
@@ -228,16 +149,15 @@ def save_result(
     if is_one_model and is_guessing(data, summary):
         summary["is_guessing"] = True
     stage = RunFolder(run_dir)
-    if job.config.all_simple_models or not stage.is_stage2:  # a pruning shows only those of stage 1
-        budget = choose_budget(job, stage, end.epochs)
-        summary |= compare_with_simple_models(job, predicted_m if is_one_model else None, budget)
+    if not data.pictures and (job.config.all_simple_models or not stage.is_stage2):  # a pruning shows stage 1's
+        summary |= call_extra("compare_simple_models", job, stage, end.epochs, predicted_m if is_one_model else None)
     if "simple_models_left_out" in summary and not stage.is_alone:
         say_once(describe_left_out_models(summary))
     write_model(job, fleet, model_1D, RunFolder(run_dir).model_path)
     if (difference := check_model_file(job, model_1D, RunFolder(run_dir).model_path)) is not None:
         summary["model_difference"] = difference
-    fits = make_personal_models(job, model_1D, personal_owners, RunFolder(run_dir))
-    save_personal_tests(job, model_1D, personal_owners, fits, RunFolder(run_dir))
+    if fit_personal:
+        fit_personal(model_1D)
     write_json(RunFolder(run_dir).summary_path, summary)
     if answer is not None:
         warnings.warn(describe_constant_answer(summary, job.config.to_json()), ConstantAnswerWarning, stacklevel=2)

@@ -69,7 +69,7 @@ def read_test_inputs(job: Job, model: TrainedModel, count: int) -> Tensor:
 
 def read_sources(model: TrainedModel, dataset_path: str | None, sources: tuple[str, ...]) -> Tensor | None:
     """Return the samples that lie in these files, or lines of tables; None where they cannot be had quickly."""
-    if dataset_path is None or model.kind not in DECODERS or model.task.kind == "language":
+    if dataset_path is None or model.kind not in DECODERS or model.task.per_position:
         return None
     root = Path(dataset_path).expanduser()
     places = []
@@ -80,7 +80,7 @@ def read_sources(model: TrainedModel, dataset_path: str | None, sources: tuple[s
         if not file.is_file():
             return None
         is_part_of_file = file == root or bool(line)
-        if is_part_of_file and (model.kind not in ("table", "text") or file.stat().st_size > LARGEST_TABLE):
+        if is_part_of_file and (model.kind in ("images", "audio") or file.stat().st_size > LARGEST_TABLE):
             return None
         places.append(displayable(str(file)) + line)
         files.add(str(file))

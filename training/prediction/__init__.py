@@ -1,1 +1,1 @@
-"""Apply a trained model to new images, sounds, texts, tables or series: the parts of the command `training.predict`."""
+"""Open the model of a run, and apply it to new inputs."""

@@ -19,8 +19,8 @@ import torch
 from scipy import sparse
 from torch import Tensor
 
-from decentralized.communication.graph_files import ROW_SUM_TOLERANCE
 from decentralized.communication.linear_round import Line, Lines, Nonlinear, averaging
+from decentralized.communication.matrix_checks import ROW_SUM_TOLERANCE
 from decentralized.communication.mixing_weights import metropolis_hastings
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.protocols import Protocol, RoundPlan, fit_rounds, measure_rounds

@@ -15,7 +15,7 @@ import numpy as np
 import torch
 from scipy import sparse
 
-from decentralized.communication.graph_files import ROW_SUM_TOLERANCE
+from decentralized.communication.matrix_checks import ROW_SUM_TOLERANCE
 from decentralized.training.core.prepared_job import Job
 from decentralized.utils.errors import UsageError
 from decentralized.utils.random import uniform

@@ -10,7 +10,6 @@ from torch import Tensor
 from decentralized.data.core.file_search import listed
 from decentralized.data.tasks.task import Task
 from decentralized.networks import head
-from decentralized.networks.architectures.timm_heads import has_timm_head
 from decentralized.networks.fine_tuning import (
     FEATURE_NORM,
     HAVE_TWO_STEMS,
@@ -34,7 +33,7 @@ from decentralized.utils.args import Config
 from decentralized.utils.config.network_kinds import is_fine_tuning, is_published
 from decentralized.utils.errors import spell_flags
 from decentralized.utils.process.progress import say_once
-from decentralized.utils.registry import NETWORKS, PRETRAINED, load
+from decentralized.utils.registry import NETWORKS, PRETRAINED, call_extra, load
 
 SIDE = 128  # a ResNet then has the feature maps, and the cost, of its form for 32 pixels
 SQUEEZENET_SIDE = 16  # of smaller images, half of its layers see a single pixel
@@ -98,7 +97,7 @@ def has_fitting_head(config: Config, state: Mapping[str, Tensor], num_outputs: i
     """Return whether the tensors of ``--weights`` include a head for so many outputs."""
     if config.model.startswith("timm:"):
         load(NETWORKS, config.model, "model")  # refuses an unknown name, and names a missing package
-        return has_timm_head(state, config.model.removeprefix("timm:"), num_outputs)
+        return call_extra("has_timm_head", state, config.model.removeprefix("timm:"), num_outputs)
     return any(tensor.dim() == 2 and len(tensor) == num_outputs for tensor in state.values())
 
 

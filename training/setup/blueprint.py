@@ -7,13 +7,12 @@ from typing import Any
 
 from torch import nn
 
-from decentralized.networks.architectures.hugging_face import describe_network
 from decentralized.networks.frozen_parts import list_fixed_layers
 from decentralized.training.core.start_model import find_meaning_of_weights, find_start, warn_unmatched
 from decentralized.utils.args import Config
 from decentralized.utils.config.conditions import list_takers, select_taken
 from decentralized.utils.config.network_kinds import QUICK_NETWORKS
-from decentralized.utils.registry import NETWORKS, knows
+from decentralized.utils.registry import NETWORKS, call_extra, knows
 from decentralized.utils.user_code import is_own, parse_options, short
 
 
@@ -100,7 +99,7 @@ def describe_blueprint(
         del blueprint["built_for"]
     if plan["model"] in QUICK_NETWORKS:  # a state_dict has no format, and that of an older version lacks this entry
         blueprint["sizes"] = {"head_scale": None} | blueprint.get("sizes", {})
-    if plan["model"].startswith("hf:") and (description := describe_network(model)) is not None:
+    if plan["model"].startswith("hf:") and (description := call_extra("describe_hub_network", model)) is not None:
         blueprint["hub"] = description
     if config.smooth_layers:
         blueprint.setdefault("smooth_layers", True)

@@ -21,7 +21,6 @@ from decentralized.data.tasks.task import Task
 from decentralized.networks import blank, find_head, in_precision, load_model
 from decentralized.networks.architectures.smooth import enlarge_weights
 from decentralized.networks.frozen_parts import list_fixed_statistics, list_shared_tensors, share_frozen_parts
-from decentralized.networks.lora import add_lora
 from decentralized.networks.own_forms import has_one_logit, try_network
 from decentralized.networks.randomness import hashed, is_random
 from decentralized.networks.shared_norms import share_statistics, skip_whitening
@@ -40,7 +39,6 @@ from decentralized.training.core.start_row import read_start_row
 from decentralized.training.protocols import find_derivative_obstacle, load_protocol
 from decentralized.training.setup.adaptation import plan_adaptation
 from decentralized.training.setup.blueprint import describe_blueprint, find_continued_blueprint, plan_network
-from decentralized.training.setup.chosen_loss import apply_loss
 from decentralized.training.setup.execution import (
     choose_new_execution,
     configure_torch,
@@ -53,22 +51,22 @@ from decentralized.training.setup.mixed_precision import avoid_missing_kernels, 
 from decentralized.training.setup.own_starts import separate_starts
 from decentralized.training.setup.privacy import by_chance, make_private, privacy_of
 from decentralized.training.setup.stage_plan import record_of, stages_of
-from decentralized.training.setup.start_weights import keep_outputs, lengthen_texts, load_weights, start_new_head
+from decentralized.training.setup.start_weights import keep_outputs, lengthen_texts, load_weights
 from decentralized.utils.args import Config
 from decentralized.utils.config.algorithm_flags import ShapeFlags
 from decentralized.utils.config.augmentation import resolve_augmentation
 from decentralized.utils.config.conditions import EXCHANGED
-from decentralized.utils.config.defaults import find_default
+from decentralized.utils.config.defaults import find_default, is_hub_fine_tuning
 from decentralized.utils.config.fields import select_group
 from decentralized.utils.config.network_flags import SizeFlags
-from decentralized.utils.config.network_kinds import SMOOTH_NETWORKS, is_fine_tuning, is_hub_fine_tuning
+from decentralized.utils.config.network_kinds import SMOOTH_NETWORKS, is_fine_tuning
 from decentralized.utils.config.skew_flags import is_used
 from decentralized.utils.digest import digest_tensors
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.machine import cores
 from decentralized.utils.process.progress import say_once
 from decentralized.utils.random import derive_seed
-from decentralized.utils.registry import NETWORKS, find_built_in
+from decentralized.utils.registry import NETWORKS, call_extra, find_built_in
 from decentralized.utils.user_code import is_own
 from decentralized.workers.engines.row_layout import shell
 from decentralized.workers.parallel import distributed
@@ -111,7 +109,7 @@ def build_on_split(
         raise UsageError(
             "--finetune measures each worker on its own class mix, which needs one class per sample: remove the flag."
         )
-    if config.trainable == "head" and task.kind == "language":
+    if config.trainable == "head" and task.per_position:
         flag = "--protocol ridge" if find_built_in(config.protocol) == "ridge" else "--trainable head"
         raise UsageError(
             f"{flag} needs one label for each text, but {config.model} is a language model: remove the flag, or choose "
@@ -147,11 +145,12 @@ def build_on_split(
         find_head(models[0])  # which refuses another kind of head
     if form is not None:
         check_missing_values(config.model, models[0], (samples, test_samples))
-    samples, test_samples = apply_loss(config, models[0], samples, test_samples)
+    if config.loss:
+        samples, test_samples = call_extra("apply_loss", config, models[0], samples, test_samples)
     keep_outputs(config, models, task)
     if is_hub_fine_tuning(vars(config)) and not config.weights and inputs_4.dim() == 4:
         for model in models:
-            start_new_head(model, config.optimizer, inputs_4)
+            call_extra("start_new_head", model, config.optimizer, inputs_4)
     plan = find_continued_blueprint(config) or plan_network(config, sizes_of(config, dataset.vocabulary))
     plan.setdefault("adaptation", plan_adaptation(config, task, samples.shape))
     blueprint = describe_blueprint(config, models[0], plan | {"form": form}, start_of(config.seed), samples.shape)
@@ -333,7 +332,7 @@ def make_networks(
         fresh = [load_weights(config, model, start_of(config.seed, k)) for k, model in enumerate(models)]
     if config.trainable == "lora":
         for k, model in enumerate(models):
-            add_lora(model, config.lora_rank, start_of(config.seed, k))
+            call_extra("add_lora", model, config.lora_rank, start_of(config.seed, k))
     if fresh[0]:
         more = f" and {len(fresh[0]) - 3} more" if len(fresh[0]) > 3 else ""
         warnings.warn(

@@ -5,8 +5,6 @@ Legend: B batch, K outputs, F inputs of the last layer.
 
 from __future__ import annotations
 
-import copy
-import math
 import warnings
 from collections.abc import Mapping, Sequence
 from pathlib import Path
@@ -19,12 +17,8 @@ from decentralized.data.core.file_search import listed
 from decentralized.data.tasks.task import Task
 from decentralized.networks import build_from_blueprint, weight_files
 from decentralized.networks.architectures.states import update_names
-from decentralized.networks.architectures.timm_heads import merge_heads
 from decentralized.networks.fine_tuning import HEAD
-from decentralized.networks.frozen_parts import set_mode
-from decentralized.networks.lora import add_lora
 from decentralized.networks.pretrained import fit_channels
-from decentralized.networks.trial_pass import find_head
 from decentralized.training.core.meaning import IN_STATE, Meaning
 from decentralized.training.core.start_model import (
     find_meaning_of_weights,
@@ -36,10 +30,10 @@ from decentralized.training.core.start_model import (
 )
 from decentralized.training.setup.blueprint import has_longer_texts
 from decentralized.utils.args import Config
-from decentralized.utils.config.network_kinds import HUB_ADAM_GAIN, HUB_FEATURE_LENGTH, is_published
+from decentralized.utils.config.network_kinds import is_published
 from decentralized.utils.errors import name_flag
 from decentralized.utils.process.progress import say_once
-from decentralized.utils.registry import NETWORKS
+from decentralized.utils.registry import NETWORKS, call_extra
 from decentralized.utils.user_code import is_own
 
 MANY_CLASSES = 100  # a network that was published with more, such as ImageNet's, is expected to get a new last layer
@@ -58,7 +52,7 @@ def load_weights(config: Config, model: nn.Module, seed: int) -> list[str]:
         if start is None:
             warnings.warn(f"--weights: LoRA matrices are read with lora_alpha {2 * rank}, twice the rank", stacklevel=2)
         if weight_files.find_lora_rank(model.state_dict()) or (config.trainable, config.lora_rank) == ("lora", rank):
-            add_lora(model, rank, seed)
+            call_extra("add_lora", model, rank, seed)
         else:
             state = weight_files.merge_lora(state, model)
 
@@ -88,7 +82,7 @@ def is_head_filled_later(
     model: nn.Module, head: str | None, state: Mapping[str, Tensor], start: Meaning | None
 ) -> bool:
     """Return whether :func:`keep_outputs` will fill the last layer from these weights, for any number of classes."""
-    if start is None or head is None or start.task.kind == "language":
+    if start is None or head is None or start.task.per_position:
         return False
     weight_KF = state.get(f"{head}.weight".removeprefix("."), torch.zeros(0))
     return weight_KF.shape[1:] == (model.get_submodule(head).in_features,)
@@ -114,7 +108,8 @@ def read_weights(path: Path, model: nn.Module, has_meaning: bool) -> dict[str, T
         weights = dict(weight_files.unwrap_names(weights, model))
     weights = weight_files.align_names(weights, model)
     for name, module in model.named_modules():
-        merge_heads(module, weights, prefix=f"{name}." if name else "")
+        if hasattr(module, "replaced_heads"):
+            call_extra("merge_timm_heads", module, weights, prefix=f"{name}." if name else "")
     return weights
 
 
@@ -124,7 +119,7 @@ def keep_outputs(config: Config, models: Sequence[nn.Module], task: Task) -> Non
     published = [vars(model).pop("published_head", None) for model in models][0]
     start = find_start(config)
     has_unnamed_weights = bool(config.weights) and find_meaning_of_weights(config) is None
-    if task.kind == "language" or has_unnamed_weights:
+    if task.per_position or has_unnamed_weights:
         return
     if start is not None and config.protocol == "ridge":
         warn_of_discarded_head()
@@ -143,40 +138,6 @@ def keep_outputs(config: Config, models: Sequence[nn.Module], task: Task) -> Non
         num_matched = sum(one >= 0 for one in places)
         if len(old) <= MANY_CLASSES or num_matched >= 2:
             copy_outputs(models, place, published, old, places, task)
-
-
-@torch.no_grad()
-def start_new_head(model: Any, optimizer: str, inputs_B: Tensor) -> None:
-    """Start the new head of a hub's image network at zero, so that no random gradient reaches its published layers.
-
-    These bear only a tiny rate. So their last LayerNorm enlarges the features, and the head learns faster than they."""
-    if not getattr(model, "has_new_head", False):
-        return
-    for parameter in find_head(model)[1].parameters():
-        nn.init.zeros_(parameter)
-
-    # Noise gives features about as long as photographs do, and all owners have the same.
-    noise = torch.randn(1, inputs_B.shape[1], 32, 32, generator=torch.Generator().manual_seed(0)).to(inputs_B)
-    length = measure_feature_length(model, noise)
-    gain = max(1, round(HUB_FEATURE_LENGTH / max(length, 1))) * (HUB_ADAM_GAIN if optimizer in ("adam", "adamw") else 1)
-    norms = [layer for layer in model.modules() if isinstance(layer, nn.LayerNorm)]
-    norm = norms[-1] if norms else nn.Identity()
-    published = copy.deepcopy(norm.state_dict())
-    norm.load_state_dict({name: gain * tensor for name, tensor in published.items()})
-    if not math.isclose(measure_feature_length(model, noise), gain * length, rel_tol=0.01):
-        norm.load_state_dict(published)
-        warnings.warn("at a small --lr, this network's head learns slowly: try --trainable head", stacklevel=2)
-
-
-@torch.no_grad()
-def measure_feature_length(model: nn.Module, image_1: Tensor) -> float:
-    """Return the Euclidean length of what the head gets for an image, in evaluation mode."""
-    features = []
-    was_training = model.training
-    with find_head(model)[1].register_forward_pre_hook(lambda _, inputs: features.append(inputs[0])):
-        set_mode(model, train=False)(image_1)
-    set_mode(model, train=was_training)
-    return float(features[0].norm())
 
 
 def warn_of_discarded_head() -> None:

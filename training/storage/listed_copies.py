@@ -17,13 +17,13 @@ from PIL import Image, ImageDraw, ImageOps
 from torch import Tensor
 
 from decentralized.data.core.arrays import Arrays, Copies
-from decentralized.data.display import texts_of
 from decentralized.data.duplicates import find_copies, has_images, name_samples, say_shared_copies
 from decentralized.storage.folder_reader import RunFolder
 from decentralized.training.core.prepared_job import Job
 from decentralized.utils.files import encode_csv, protect_cell, replaced
 from decentralized.utils.process.notes import NoteKind, get_kind
 from decentralized.utils.process.progress import say_once
+from decentralized.utils.registry import call_extra
 
 HEADER = ("group", "match", "part", "source", "label", "text")
 LONGEST_TEXT = 80  # letters
@@ -148,7 +148,8 @@ def tabulate_groups(job: Job, groups: Sequence[Group]) -> list[tuple[str, ...]]:
     sources = (*data.sources, *data.test_sources)
     texts = [""] * len(groups)
     if data.vocabulary and groups:
-        texts = texts_of(data, torch.stack([get_input(data, group.ids[0]) for group in groups]), LONGEST_TEXT)
+        tokens_kT = torch.stack([get_input(data, group.ids[0]) for group in groups])
+        texts = call_extra("spell_texts", data, tokens_kT, LONGEST_TEXT)
     rows: list[tuple[str, ...]] = []
     for number, (group, text) in enumerate(zip(groups, texts, strict=True), start=1):
         for k, label in zip(group.ids, group.labels, strict=True):

@@ -18,21 +18,22 @@ from __future__ import annotations
 import contextlib
 import dataclasses
 from collections.abc import Callable, Mapping
+from dataclasses import replace
 from pathlib import Path
 from typing import Any, TypeVar
 
 from decentralized.storage.folder_reader import RunFolder
 from decentralized.storage.upgrade import is_older, read_run_config
 from decentralized.training.core.data_split import resolve_workers
-from decentralized.training.storage.added_checks import separate_added_checks
 from decentralized.training.storage.run_folder import NAMED_IF_CHANGED, find_run_folder, name_run
 from decentralized.training.storage.stored_corrections import use_stored_corrections
 from decentralized.utils.args import Config
+from decentralized.utils.config.data_flags import VAL
 from decentralized.utils.config.from_record import stage1_at
 from decentralized.utils.config.named_run import find_record, is_continuing
 from decentralized.utils.config.origins import remember_flags
 from decentralized.utils.config.parser import Given, as_flags
-from decentralized.utils.config.pruning_flags import PruningConfig
+from decentralized.utils.config.pruning_flags import JudgeWithAddedChecks, PruningConfig
 from decentralized.utils.config.skew_flags import REMEDIES
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.progress import say_once
@@ -105,3 +106,16 @@ def find_pruning_folder(config: PruningConfig) -> Path:
         return find_run_folder(config)
     path = stage1_at(config.stage1_dir)
     return path if RunFolder(path).is_stage2 else path.parent
+
+
+def separate_added_checks(config: PruningConfig, find_folder: Callable[[PruningConfig], Path]) -> PruningConfig:
+    """Return the configuration of the stored run, if it lacks the checked labels. They then belong to the judge."""
+    if not config.check_with or config.checked_labels != VAL or config.stage == 1:
+        return config
+    added = replace(config, checked_labels=None, check_with=JudgeWithAddedChecks(config.check_with))
+    if config.stage1_dir:
+        stages = [RunFolder(stage1_at(config.stage1_dir))]
+    else:
+        stages = [stage for one in (config, added) for stage in RunFolder(find_folder(one)).list_first_stages()]
+    is_added = stages and stages[0].is_finished and not stages[0].read_setup()["config"].get("checked_labels")
+    return added if is_added else config

@@ -10,9 +10,7 @@ from typing import Any
 from decentralized.utils.args import Config
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.command import compute_once
-from decentralized.utils.registry import PHOTOGRAPHS, RECOGNITION, is_published_data, is_table_data, load
-
-OWN_DATA = ("table", "text", "imagefolder", "audiofolder", "arrays")  # with labels, and perhaps with owners
+from decentralized.utils.registry import PHOTOGRAPHS, RECOGNITION, is_published_data, load
 
 
 def recognize_data(s: Settings) -> str:
@@ -26,13 +24,6 @@ def recognize_data(s: Settings) -> str:
     return compute_once("kind of data", arguments, lambda: recognize(*arguments))
 
 
-def find_owner_column(s: Settings) -> str | None:
-    """Return the column of the owners that ``--columns`` names."""
-    if not s.columns or not is_table_data(s.dataset_name):
-        return None
-    return load(RECOGNITION, "columns", "recognition")(s.columns).get("owner_column")
-
-
 def find_array_network(s: Settings) -> str | None:
     """Return the network for the rows or short sequences of a .npz file. Return None for all other data."""
     if s.data != "arrays" or not s.dataset_path:
@@ -43,7 +34,7 @@ def find_array_network(s: Settings) -> str | None:
 
 def has_photographs(s: Settings) -> bool:
     """Return whether the samples are colour images."""
-    if is_published_data(s.dataset_name) or s.data == "audiofolder":
+    if is_published_data(s.dataset_name):
         return s.dataset_name in PHOTOGRAPHS
     return bool(ask_data("colours", s))
 

@@ -55,6 +55,7 @@ SKEWED = When(
     lambda c: c.partition_kind.startswith("dirichlet") or (PREFERENCE.counts(c) and c.concentration == c.alpha),
     "it needs --partition dirichlet, or a new run with --partition preference",
 )
+VAL = "val"  # the word by which the given validation and test sets count as checked
 
 
 @flag_group("data")

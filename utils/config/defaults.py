@@ -10,7 +10,6 @@ The values are measured in docs/measurements/networks-results.md.
 from __future__ import annotations
 
 import dataclasses
-import math
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from types import SimpleNamespace as Settings
@@ -19,15 +18,20 @@ from typing import Any, NamedTuple, TypeVar
 from decentralized.utils.args import Config
 from decentralized.utils.config import data_facts, network_kinds
 from decentralized.utils.config.augmentation import may_augment_photos
-from decentralized.utils.config.conditions import MAY_RETURN
-from decentralized.utils.config.network_kinds import QUICK_NETWORKS, QUICK_RESNETS, RESNETS, TABLE_NETWORKS
+from decentralized.utils.config.network_kinds import (
+    BATCH_NORM_FAMILIES,
+    QUICK_NETWORKS,
+    QUICK_RESNETS,
+    RESNETS,
+    TABLE_NETWORKS,
+    read_hub_family,
+)
 from decentralized.utils.config.skew_flags import may_use
-from decentralized.utils.process.progress import say_once
+from decentralized.utils.config.subject import find_subject
 from decentralized.utils.registry import BUILT_IN, NEIGHBOURS, SERVERLESS, SERVERS, find_built_in, get_reader_name
 
 C = TypeVar("C", bound=Config)
 
-SERIES = ("air", "timeseries")
 SGD = ("sgd", "nesterov")
 ADAM = ("adam", "adamw")
 LONG_EPOCHS = 20
@@ -58,8 +62,8 @@ def choose_defaults(command: type[Config], flags: Mapping[str, Any]) -> dict[str
 
     # 1. The data.
     settle("dataset_name", data_facts.recognize_data)
-    settle("owner_column", data_facts.find_owner_column)
-    s.data = get_reader_name(s.dataset_name)
+    s.data, s.subject = get_reader_name(s.dataset_name), find_subject(s.dataset_name)
+    settle("owner_column", s.subject.find_owner_column)
 
     # 2. The network. Its kind decides whether the files of a text are its owners.
     settle("model", choose_network)
@@ -74,13 +78,13 @@ def choose_defaults(command: type[Config], flags: Mapping[str, Any]) -> dict[str
     settle("pretrained", needs_published_weights)
     settle("tokenizer", lambda s: s.model if is_hub_text(s) else Config.tokenizer)
     settle("context", lambda s: (is_hub_text(s) and network_kinds.find_context(s.model)) or Config.context)
-    s.is_fine_tuning = network_kinds.is_fine_tuning(vars(s)) or network_kinds.is_hub_fine_tuning(vars(s))
+    s.is_fine_tuning = network_kinds.is_fine_tuning(vars(s)) or is_hub_fine_tuning(vars(s))
 
     # 4. The algorithm. --recipe skewed is measured in docs/measurements/algorithms-results.md.
     settle("protocol", lambda s: "qg" if s.recipe and not prefers_adam(s) else "gossip")
     settle("qg_momentum", lambda s: 0.7 if s.protocol == "qg" and (s.recipe or is_quick(s)) else Config.qg_momentum)
     settle("mode", choose_graph)
-    settle("neighbors", lambda s: 8 if s.data in SERIES else Config.neighbors)
+    settle("neighbors", lambda s: s.subject.neighbors)
 
     # 5. The optimizer.
     settle("optimizer", choose_optimizer)
@@ -90,14 +94,14 @@ def choose_defaults(command: type[Config], flags: Mapping[str, Any]) -> dict[str
     s.training = choose_training(s)
     for name in Training._fields:
         settle(name, lambda s, name=name: getattr(s.training, name))  # type: ignore[misc]
-    settle("keep_best", lambda s: "patience" not in flags and may_keep_best(s))
+    settle("keep_best", lambda s: "patience" not in flags and s.subject.may_keep_best(s))
     settle("gamma", choose_gamma)
     settle("worker_weights", choose_worker_weights)
     settle("batches", lambda s: "proportional" if suits(s, "batches", *NEIGHBOURS, "local") else "equal")
     settle("batch_norm", lambda s: "shared" if suits(s, "batch_norm", *SERVERLESS, *SERVERS) else "local")
     settle("logit_adjustment", choose_logit_adjustment)
     settle("photo_augment", choose_photo_augmentation)
-    settle("min_shard", lambda s: None if s.data == "table" else Config.min_shard)  # None: see fit_to_data
+    settle("min_shard", lambda s: s.subject.min_shard)
     return defaults
 
 
@@ -117,14 +121,8 @@ def is_default(config: Config, name: str) -> bool:
 
 def choose_network(s: Settings) -> str:
     """Return the network for the kind of data."""
-    if s.data in SERIES:
-        return "lstm_ar"
-    if s.data == "text":
-        return "transformer"
-    if s.data == "table":
-        if Path(s.weights or "").is_file():
-            return network_kinds.find_table_network(s.weights) or "mlp"
-        return "mlp" if s.stages > 1 else ProvisionalName("mlp_table")  # which cannot be split
+    if network := s.subject.choose_network(s):
+        return network
     if network := data_facts.find_array_network(s):
         return (network_kinds.find_table_network(s.weights) if Path(s.weights or "").is_file() else None) or network
     # The quick networks have BatchNorm, which DP-SGD forbids, and which fails if an owner has only one class.
@@ -138,9 +136,7 @@ def choose_network(s: Settings) -> str:
 
 def choose_partition(s: Settings) -> str | None:
     """Return "natural" if the data have owners, and the workers are as many. None means a Dirichlet partition."""
-    is_language = s.data == "text" and network_kinds.models_language(s.model)
-    has_owners = s.data in SERIES or is_language or (s.owner_column and s.data in data_facts.OWN_DATA)
-    if not has_owners or s.dirichlet is not None or s.nonIID is not None:
+    if not s.subject.has_owners(s) or s.dirichlet is not None or s.nonIID is not None:
         return None
     return "natural" if s.num_workers is None or s.num_workers == data_facts.count_owners(s) else None
 
@@ -158,7 +154,7 @@ def choose_trainable(s: Settings) -> str:
     if s.protocol == "ridge":
         return "head"
     if s.model.startswith("hf:"):
-        return "lora" if s.data == "text" else "head"
+        return "lora" if s.subject.has_tokens else "head"
     return "all"
 
 
@@ -168,9 +164,19 @@ def needs_published_weights(s: Settings) -> bool:
     return bool(s.model.startswith("hf:") or is_frozen)
 
 
+def is_hub_fine_tuning(flags: Mapping[str, Any]) -> bool:
+    """Return whether these flags train a whole image network of the hub from its weights, at a small rate."""
+    if not str(flags.get("model")).startswith("hf:"):
+        return False
+    has_texts = find_subject(flags.get("dataset_name")).has_tokens
+    if flags.get("trainable") != "all" or not flags.get("pretrained", True) or has_texts:
+        return False
+    return not BATCH_NORM_FAMILIES.search(read_hub_family(flags["model"]))
+
+
 def is_hub_text(s: Settings) -> bool:
     """Return whether a network of the hub reads texts."""
-    return bool(s.data == "text" and s.model.startswith("hf:"))
+    return bool(s.subject.has_tokens and s.model.startswith("hf:"))
 
 
 # ---- 4. the algorithm, and 5. the optimizer --------------------------------------------------------------------------
@@ -180,20 +186,21 @@ def choose_graph(s: Settings) -> str:
     """Return the graph. On ``base``, a few rounds give the exact average."""
     if s.recipe or s.protocol == "ridge":
         return "base"
-    return "exponential" if s.data in SERIES else "ring"
+    return s.subject.graph
 
 
 def prefers_adam(s: Settings) -> bool:
     """Return whether the network learns much better with AdamW. SqueezeNet stays near chance under SGD."""
     is_new_squeezenet = s.model == "squeezenet" and s.trainable == "all" and not s.is_fine_tuning
-    return s.data == "text" or s.trainable == "lora" or s.model in (*TABLE_NETWORKS, "gpt_smooth") or is_new_squeezenet
+    is_adam_network = is_new_squeezenet or s.model in (*TABLE_NETWORKS, "gpt_smooth")
+    return s.subject.prefers_adam or s.trainable == "lora" or is_adam_network
 
 
 def choose_optimizer(s: Settings) -> str:
     """Return the best optimizer for the network that the algorithm can run. A valuation differentiates only SGD."""
     if is_quick(s) and s.protocol != "qg":
         return "nesterov"
-    is_unknown = s.protocol not in BUILT_IN and s.data != "text" and s.trainable != "lora"
+    is_unknown = s.protocol not in BUILT_IN and not s.subject.prefers_adam and s.trainable != "lora"
     needs_sgd = s.protocol in ("qg", "fedprox", "scaffold") or is_unknown or s.application
     return "adamw" if prefers_adam(s) and not needs_sgd else "sgd"
 
@@ -227,7 +234,7 @@ def choose_training(s: Settings) -> Training:
     """Return the training that suits the data, the network and the optimizer."""
     if s.is_fine_tuning:
         return plan_fine_tuning(s)
-    usual = plan_for_data(s)
+    usual = Training(**s.subject.plan_training(s))
     if s.recipe and s.optimizer not in ADAM and s.model not in QUICK_NETWORKS:
         usual = usual._replace(batch_size=16, lr=0.2)
     training = plan_for_network(s, usual)
@@ -236,18 +243,6 @@ def choose_training(s: Settings) -> Training:
     if s.trainable == "lora":
         return training._replace(lr=0.01, eps=0.01)  # with the usual eps, its scores are meaningless
     return training
-
-
-def plan_for_data(s: Settings) -> Training:
-    """Return the training of a network that has none of its own."""
-    if s.data in SERIES:
-        return Training(epochs=6 if s.data == "air" else 10, batch_size=8, lr=0.2)
-    if s.data == "text":
-        return Training(epochs=10, batch_size=8, lr=0.01 if s.optimizer in SGD else 0.001)
-    if s.data == "table":
-        counts_epochs = s.restarts or s.milestones or s.dp_noise  # or each epoch costs privacy
-        return Training(epochs=40 if counts_epochs else None, lr=0.02)
-    return Training()
 
 
 def plan_for_network(s: Settings, usual: Training) -> Training:
@@ -302,11 +297,6 @@ def keep_step_size(s: Settings, rate: float) -> float:
     return round(rate * (1 - s.momentum) / (1 - LOW_MOMENTUM), 9) if LOW_MOMENTUM < s.momentum < 1 else rate
 
 
-def may_keep_best(s: Settings) -> bool:
-    """Return whether a training may end with an earlier round than its last: that of a table, at its default length."""
-    return s.data == "table" and s.epochs is None and MAY_RETURN.counts(s) and not s.application
-
-
 def choose_gamma(s: Any) -> float | None:
     """Return the factor of a decay. The exponential one leaves a hundredth of the rate at the end of the schedule."""
     if s.scheduler != "exponential":
@@ -356,8 +346,10 @@ def fit_to_data(config: C, rows: int, columns: int, shape: Sequence[int]) -> C:
     """Return the configuration with the network and the length for so many training samples of this shape.
 
     ``columns``: of a table."""
-    is_of_images = config.model in QUICK_RESNETS
-    config = fit_to_images(config, rows, *shape[-2:]) if is_of_images else fit_to_table(config, rows, columns)
+    if config.model in QUICK_RESNETS:
+        config = fit_to_images(config, rows, *shape[-2:])
+    else:
+        config = find_subject(config.dataset_name).fit_training(config, rows, columns)
     if config.gamma is None:
         config = dataclasses.replace(config, gamma=choose_gamma(config))
     return config
@@ -373,25 +365,3 @@ def fit_to_images(config: C, images: int, height: int, width: int = 1) -> C:
     pixels = height * width / (4 if config.model == "resnet_quick_64" else 1)
     epochs = round(TRAINED_PIXELS / (images * pixels))
     return dataclasses.replace(config, epochs=min(max(epochs, FEWEST_EPOCHS), MOST_EPOCHS))
-
-
-def fit_to_table(config: C, rows: int, columns: int) -> C:
-    """Return the configuration with the network and the length for so many training rows and columns."""
-    if isinstance(config.model, ProvisionalName):
-        is_wide = columns >= 40 and rows <= 10 * columns
-        config = dataclasses.replace(config, model="mlp_wide" if is_wide else "mlp_table")
-        if is_wide:
-            say_once(
-                f"{columns:,} columns are many for {rows:,} rows: the network is mlp_wide; --model mlp_table changes it"
-            )
-    if config.epochs is None:
-        config = dataclasses.replace(config, epochs=choose_table_epochs(rows, config.num_workers, config.batch_size))
-    return config
-
-
-def choose_table_epochs(rows: int, workers: int, batch_size: int) -> int:
-    """Return a hundred epochs, or as many as give a worker 150 to 2,000 steps."""
-    steps_per_pass = rows / (workers * batch_size)
-    steps = min(max(100 * steps_per_pass, 150), 2000)
-    epochs = math.ceil(steps / math.ceil(steps_per_pass))
-    return epochs if epochs < 20 else round(epochs, -1)  # a few more rows seldom change the name of a run

@@ -60,7 +60,7 @@ MARKS = {
 
 
 class AtLeast:
-    """Mark a default that the data may raise (training/core/fitting_length.py). A given or recorded number is final."""
+    """Mark a default that the data may raise (extras/fitting_length.py). A given or recorded number is final."""
 
 
 class AtLeastInt(AtLeast, int):
@@ -199,7 +199,7 @@ def check_run_name(name: str) -> None:
 
 
 def where(cluster: str | None, options: str | None) -> str | None:
-    """--cluster and --cluster_options as one word, for :mod:`training.remote.cluster`. Raises :class:`UsageError` of
+    """--cluster and --cluster_options as one word, for :mod:`extras.clusters.cluster`. Raises :class:`UsageError` of
     an unknown place, and of options without SLURM."""
     if cluster and not re.fullmatch(r"t(cp|ls)://[^/:]+:[0-9]{1,5}|(local|slurm):[1-9][0-9]{0,3}|recipes", cluster):
         raise UsageError(

@@ -9,7 +9,7 @@ from typing import Any
 
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.command import compute_once
-from decentralized.utils.registry import NETWORKS, PRETRAINED, RECOGNITION, get_reader_name, knows, load
+from decentralized.utils.registry import NETWORKS, PRETRAINED, RECOGNITION, knows, load
 
 # The hub's families with BatchNorm learn better with the general defaults than with those of a fine-tuning.
 BATCH_NORM_FAMILIES = re.compile(r"resnet|regnet|mobilenet|mobilevit|efficientnet|levit", re.IGNORECASE)
@@ -41,16 +41,6 @@ def is_fine_tuning(flags: Mapping[str, Any]) -> bool:
         return True
     path = Path(flags.get("weights") or "")
     return path.is_file() and load(RECOGNITION, "fine-tuning", "recognition")(path)
-
-
-def is_hub_fine_tuning(flags: Mapping[str, Any]) -> bool:
-    """Return whether these flags train a whole image network of the hub from its weights, at a small rate."""
-    if not str(flags.get("model")).startswith("hf:"):
-        return False
-    has_texts = get_reader_name(flags.get("dataset_name")) == "text"
-    if flags.get("trainable") != "all" or not flags.get("pretrained", True) or has_texts:
-        return False
-    return not BATCH_NORM_FAMILIES.search(read_hub_family(flags["model"]))
 
 
 def read_hub_family(model: str) -> str:

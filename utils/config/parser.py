@@ -10,7 +10,7 @@ import sys
 import textwrap
 import types
 import typing
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Any, TypeVar
 
@@ -25,7 +25,7 @@ from decentralized.utils.config.named_run import check_single_run, find_last_pru
 from decentralized.utils.config.second_network import divide_flags
 from decentralized.utils.config.suggestions import suggest_flag
 from decentralized.utils.errors import USER_NAMES, UsageError, name_flag, spell_flags
-from decentralized.utils.registry import also_taken, spell_names
+from decentralized.utils.registry import also_taken, is_extra, spell_names
 from decentralized.utils.user_code import allow, format_options, is_own
 
 C = TypeVar("C", bound=Config)
@@ -48,9 +48,10 @@ EPILOG = (
 
 OVERVIEW = {  # what --help shows, as far as a command has these flags
     "the experiment": "pruning_algorithm train_ratio selection stage stage2_from dataset_name dataset_path download "
-    "model num_workers mode alpha epochs flip_labels flip_kind score_formula seeds explain",
-    "other data and training": "label_column checked_labels check_with image_size batch_size lr protocol device",
+    "model num_workers mode alpha epochs flip_labels flip_kind score_formula seeds",
+    "training": "image_size batch_size lr protocol device",
     "the run's folder": "results_dir run_name stage1_dir resume overwrite plots",
+    "extras": "label_column checked_labels check_with explain",
 }
 LONG_LIST = 8  # so many choices are printed only for the first flag that takes them
 
@@ -166,6 +167,14 @@ def unknown_flag(words: Sequence[str], names: Iterable[str], lists_all: str = Pa
     return UsageError(f"{what}{f' {hint}' if hint else ''} ({lists_all} lists all flags)")
 
 
+def spell_choices(choices: Collection[str]) -> str:
+    """Return the names that a flag takes: first those of the core, and then those of extras."""
+    names = [*choices, *also_taken(choices)]
+    extras = [name for name in names if is_extra(choices, name)]
+    core = ", ".join(name for name in names if name not in extras)
+    return f"{core}; extras: {', '.join(extras)}" if extras else core
+
+
 def add_flag(group: Any, f: dataclasses.Field, hint: Any, is_short: bool = False, like: str = "") -> None:
     """One flag. Nothing is stored unless the user gives it, so that --config can be overridden.
     ``like``: an earlier flag with the same choices."""
@@ -177,7 +186,7 @@ def add_flag(group: Any, f: dataclasses.Field, hint: Any, is_short: bool = False
     if like:
         text += f"; choices: as for --{like}"
     elif f.metadata["choices"]:
-        text += f"; choices: {', '.join([*f.metadata['choices'], *also_taken(f.metadata['choices'])])}"
+        text += f"; choices: {spell_choices(f.metadata['choices'])}"
     if f.default is not None and f.default is not False and f.default != ():
         text += f" [{' '.join(f.default) if isinstance(f.default, tuple) else f.default}]"
     kinds = [k for k in typing.get_args(hint) if k is not types.NoneType] or [hint]

@@ -405,7 +405,7 @@ class JudgeWithAddedChecks(str):
 
 
 class KnownJudge(str):
-    """Name a judge that a run has recognized by its weights (scoring/known_judges.py)."""
+    """Name a judge that a run has recognized by its weights (extras/judge/known_judges.py)."""
 
     has_added_checks: bool
     label: str  # in folders and legends
@@ -461,7 +461,7 @@ class PruningConfig(
 
     @property
     def has_added_checks(self) -> bool:
-        """Return whether ``--checked_labels val`` was added to a finished run (training/storage/added_checks.py)."""
+        """Return whether ``--checked_labels val`` was added to a finished run (extras/checked/added_checks.py)."""
         return getattr(self.check_with, "has_added_checks", False)
 
     @property

@@ -16,8 +16,9 @@ from decentralized.utils.config.defaults import choose_defaults, choose_gamma, i
 from decentralized.utils.config.fields import check_value
 from decentralized.utils.config.from_record import recorded_fields
 from decentralized.utils.config.network_kinds import QUICK_RESNETS, is_published
+from decentralized.utils.config.subject import find_subject
 from decentralized.utils.errors import unknown_name
-from decentralized.utils.registry import NETWORKS, get_reader_name, is_of_user, load
+from decentralized.utils.registry import NETWORKS, is_of_user, load
 from decentralized.utils.user_code import format_options, parse_options
 
 OF_A_NETWORK = (
@@ -31,7 +32,7 @@ def choose_second_settings(config: Any) -> dict[str, Any]:
     """Return the settings that ``--model_B`` does not take from stage 1."""
     first = config.plain()
     asked = read_network_settings(config.model_B_settings)
-    if config.model_B.startswith("hf:") and get_reader_name(config.dataset_name) == "text":
+    if config.model_B.startswith("hf:") and find_subject(config.dataset_name).has_tokens:
         return asked  # both stages read the same tokens, so such a network goes with the settings of stage 1
 
     following = [name for name in (*OF_A_NETWORK, "gamma") if is_default(first, name)]

@@ -18,7 +18,7 @@ from decentralized.storage.folder_reader import RunFolder
 from decentralized.storage.pruning_sentences import spell_method
 from decentralized.storage.run_files import PathLike, read_confusion
 from decentralized.storage.stage_folders import is_stage, seeds_of, stages_of
-from decentralized.utils.registry import PLOTS, load
+from decentralized.utils.registry import PLOTS
 from decentralized.visualization.drawing.picture import Picture
 from decentralized.visualization.drawing.redrawing import is_up_to_date, pause_garbage_collection
 from decentralized.visualization.drawing.style import add_owner_key, save
@@ -190,7 +190,7 @@ FIGURES: dict[str, Plot] = {
     "seeds": Plot("Seeds", "Curves of all seeds, their mean and standard deviation"),
 }
 BUILT_IN = dict(FIGURES)
-FIGURES |= {name: Plot(*words) for one in PLOTS for name, words in load(PLOTS, one, "plots").items()}
+FIGURES |= {name: Plot(*words) for name, words in PLOTS.items()}
 
 
 def draw_figures(stage: PathLike) -> dict[str, Figure]:

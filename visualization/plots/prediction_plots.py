@@ -162,7 +162,7 @@ MOST_SITES = 12
 
 
 def draw(path: Path, forecasts: Sequence[Any], name: str, unit: str) -> None:
-    """Write the plot of ``training.prediction.forecast.Forecast``s. Raises UsageError where the disk refuses."""
+    """Write the plot of ``extras.time_series.forecast.Forecast``s. Raises UsageError where the disk refuses."""
     save(draw_forecasts(forecasts, name, unit), path)
 
 

@@ -36,7 +36,9 @@ from decentralized.visualization.report.own_models import list_own_headlines, su
 
 COMMON = 0.3  # share of the most frequent class from which on accuracy alone is misleading
 MEASURED = re.compile(r"[+−]\d|from \d")  # in a line of a verdict that gives its own result
-UNITS = {"text": "texts", "imagefolder": "images", "audiofolder": "sounds", "timeseries": "windows"}  # of users' files
+UNITS = {  # of users' files
+    "table": "rows", "text": "texts", "imagefolder": "images", "audiofolder": "sounds", "timeseries": "windows",
+}  # fmt: skip
 
 
 def list_headlines(run: Records, interval: tuple[float, float] | None) -> list[Headline]:
@@ -124,8 +126,8 @@ def describe_owner_gain(comparison: AloneComparison) -> list[Text]:
 def name_data(run: Records) -> str:
     """Return the training samples of a run in words: how many, and of which data set or file."""
     name, path = get_reader_name(run.config.get("dataset_name", "their data")), run.config.get("dataset_path")
-    unit = "rows" if is_table_data(name) else UNITS.get(name, "samples")
-    if is_table_data(name) or name in (*UNITS, "arrays"):
+    unit = UNITS.get(name, "samples")
+    if name in (*UNITS, "arrays"):
         name = Path(str(path)).name if path else "a table" if is_table_data(name) else ""
     if not run.size:
         return name or unit

@@ -18,7 +18,7 @@ from decentralized.api.inputs.user_data import GivenData, check_shape, read_data
 from decentralized.data.core.arrays import Arrays, ReadOptions
 from decentralized.data.core.file_search import displayable, listed
 from decentralized.data.labelling.sample_list import PARTS
-from decentralized.training.prediction.classify import say_classes
+from decentralized.extras.prediction.classify import say_classes
 from decentralized.training.prediction.trained_model import TrainedModel
 from decentralized.utils.errors import UsageError, unknown_name
 

@@ -14,14 +14,14 @@ import pandas as pd
 import torch
 from torch import Tensor
 
-from decentralized.data.columns.description import Column
-from decentralized.data.columns.related_rows import RelatedRows, number_copies, relate_rows, say_copied_rows
-from decentralized.data.columns.row_digests import read_content
-from decentralized.data.columns.row_parts import TEST_SHARE, draw_test_rows
 from decentralized.data.core.digests import digest_samples, separate_equal
 from decentralized.data.core.holdout import split_validation
 from decentralized.data.core.sample_ties import Ties
-from decentralized.data.tables.table_files import Table
+from decentralized.extras.tables.columns.description import Column
+from decentralized.extras.tables.columns.related_rows import RelatedRows, number_copies, relate_rows, say_copied_rows
+from decentralized.extras.tables.columns.row_digests import read_content
+from decentralized.extras.tables.columns.row_parts import TEST_SHARE, draw_test_rows
+from decentralized.extras.tables.files.table_files import Table
 
 MOST_FEATURES = 100  # wider samples are not equal by chance
 OWNER = "\nowner"  # a name that no other column has

@@ -10,8 +10,8 @@ import numpy as np
 import pandas as pd
 
 from decentralized.api.inputs.user_data import GivenData
-from decentralized.data.corrections.sample_lists import stamp_data
 from decentralized.data.dataset_loader import Dataset
+from decentralized.data.id_lists import stamp_data
 from decentralized.storage.run_files import write_atomically
 from decentralized.utils.digest import digest_json
 from decentralized.utils.errors import UsageError

@@ -39,19 +39,18 @@ from decentralized.api.inputs.sample_records import (
     name_owners,
     read_fields,
 )
-from decentralized.data.columns.row_sources import match_sources, read_sources
 from decentralized.data.core.arrays import ReadOptions
 from decentralized.data.core.file_search import listed
-from decentralized.data.labelling.column_roles import LABEL_NAMES, TEXT_COLUMNS, RoleRequest
 from decentralized.data.labelling.folder_layouts import labelled_files
-from decentralized.data.labelling.manifest_table import MANIFEST
 from decentralized.data.labelling.part_names import VALIDATION_AS_TEST, name_part_keys, say_parts
-from decentralized.data.labelling.sample_details import read_file_details
-from decentralized.data.labelling.sample_list import Kind
+from decentralized.data.labelling.sample_list import MANIFEST, Kind
 from decentralized.data.labelling.sample_parts import draw_test_by_name
-from decentralized.data.readers.audio import AUDIO
 from decentralized.data.readers.image_folders import IMAGES
 from decentralized.data.recognition import recognize
+from decentralized.extras.audio.audio import AUDIO
+from decentralized.extras.file_tables.sample_details import read_file_details
+from decentralized.extras.tables.columns.row_sources import match_sources, read_sources
+from decentralized.extras.tables.roles.column_roles import LABEL_NAMES, TEXT_COLUMNS, RoleRequest
 from decentralized.utils.errors import UsageError
 
 Splits = dict[str, Part]  # by train, val and test

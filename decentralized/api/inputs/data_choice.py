@@ -17,9 +17,9 @@ from decentralized.api.inputs.user_media import Clips, Media, Pictures, find_med
 from decentralized.api.inputs.user_series import TimeSeries, has_series
 from decentralized.api.inputs.user_texts import Texts, are_texts, has_texts
 from decentralized.data.core.held_files import HeldFile
-from decentralized.data.labelling.column_roles import LABEL_NAMES
-from decentralized.data.readers.audio import RATE
-from decentralized.data.tables.nested_cells import simplify
+from decentralized.extras.audio.audio import RATE
+from decentralized.extras.tables.files.nested_cells import simplify
+from decentralized.extras.tables.roles.column_roles import LABEL_NAMES
 from decentralized.utils.errors import UsageError
 
 READERS = ("table", "text", "imagefolder", "audiofolder", "timeseries")

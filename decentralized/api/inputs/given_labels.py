@@ -13,10 +13,11 @@ import torch
 from torch import Tensor
 
 from decentralized.api.inputs.given_parts import ARGMAX, Gathered
-from decentralized.data.annotations.class_names import find_abstentions, match_spellings
-from decentralized.data.annotations.label_lists import are_probabilities, are_soft_labels
+from decentralized.data.labelling.spellings import match_spellings
 from decentralized.data.tasks.classification import Classification
 from decentralized.data.tasks.task import Task
+from decentralized.extras.annotations.label_lists import are_probabilities, are_soft_labels
+from decentralized.extras.annotations.missing_labels import find_abstentions
 from decentralized.utils.errors import UsageError
 
 NO_LABEL = -1  # the target of a sample that is left out

@@ -14,13 +14,13 @@ from PIL import Image
 from scipy import sparse
 from torch import Tensor
 
-from decentralized.data.annotations.label_lists import are_probabilities
-from decentralized.data.columns.row_sources import tabulate_frame
 from decentralized.data.core.arrays import ReadOptions
 from decentralized.data.core.file_search import listed
 from decentralized.data.core.pixel_scales import match_pixel_scales
-from decentralized.data.labelling.sample_details import select_details
-from decentralized.data.tables.table_files import Table
+from decentralized.extras.annotations.label_lists import are_probabilities
+from decentralized.extras.file_tables.sample_details import select_details
+from decentralized.extras.tables.columns.row_sources import tabulate_frame
+from decentralized.extras.tables.files.table_files import Table
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.machine import memory
 

@@ -15,14 +15,15 @@ from pandas.api.types import infer_dtype
 from decentralized.api.inputs.given_parts import Gathered
 from decentralized.api.inputs.leases import register_entry
 from decentralized.api.inputs.user_data import GivenData, order_owners
-from decentralized.data.columns.cell_counts import FEW
 from decentralized.data.core.arrays import ReadOptions
-from decentralized.data.readers.feature_table import TableData
-from decentralized.data.tables.nested_cells import write_cell
-from decentralized.data.tables.notation import spell_value
-from decentralized.data.tables.table_files import Table, plain_name
+from decentralized.extras.tables.columns.cell_counts import FEW
+from decentralized.extras.tables.feature_table import TableData
+from decentralized.extras.tables.files.nested_cells import write_cell
+from decentralized.extras.tables.files.notation import spell_value
+from decentralized.extras.tables.files.table_files import Table
 from decentralized.utils.files import read_bytes
 from decentralized.utils.registry import DATASETS
+from decentralized.utils.wording import plain_name
 
 
 class HeldData(ABC):

@@ -29,18 +29,18 @@ from decentralized.api.inputs.sample_records import choose_fields, is_dataset, r
 from decentralized.api.inputs.user_data import store_inputs
 from decentralized.api.inputs.user_media import hold_files
 from decentralized.api.inputs.user_texts import find_text_column
-from decentralized.data.columns.column_file import read_column_file
-from decentralized.data.columns.description import FEATURES, LABELS, LEFT_OUT
 from decentralized.data.core.file_search import listed
 from decentralized.data.core.held_files import HeldFile
-from decentralized.data.labelling.column_roles import TEXT_COLUMNS, find_name
-from decentralized.data.readers.audio import AUDIO
 from decentralized.data.readers.image_folders import IMAGES
-from decentralized.data.readers.text_files import TABLES
-from decentralized.data.tables.nested_cells import write_cell
-from decentralized.data.tables.table_files import plain_name, shortened
+from decentralized.extras.audio.audio import AUDIO
+from decentralized.extras.tables.columns.column_file import read_column_file
+from decentralized.extras.tables.columns.description import FEATURES, LABELS, LEFT_OUT
+from decentralized.extras.tables.files.nested_cells import write_cell
+from decentralized.extras.tables.roles.column_roles import TEXT_COLUMNS, find_name
+from decentralized.extras.texts.text_files import TABLES
 from decentralized.training.prediction.trained_model import TrainedModel
 from decentralized.utils.errors import UsageError
+from decentralized.utils.wording import plain_name, shortened
 
 ENDING = r"\w\.[A-Za-z]\w{1,6}"
 LIKE_PATH = re.compile(rf"\S*{ENDING}|\S*[/\\]\S*|\S*[/\\].*{ENDING}|.*[/\\]\S*{ENDING}")  # blanks only in part of it

@@ -21,10 +21,10 @@ from decentralized.api.inputs.given_parts import Numbers, Part, convert_array, i
 from decentralized.api.inputs.sample_records import choose_fields, is_dataset, read_fields
 from decentralized.api.inputs.streamed_samples import ARRAYS, TARGET_KEYS, Batch, Stream
 from decentralized.data.core.file_search import listed
-from decentralized.data.tables.nested_cells import write_cell
-from decentralized.data.tables.table_files import plain_name
+from decentralized.extras.tables.files.nested_cells import write_cell
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.progress import say
+from decentralized.utils.wording import plain_name
 
 UNMATCHED = "the classes of the queries differ from the training's, and cannot be matched by name: check their numbers"
 

@@ -33,7 +33,7 @@ from decentralized.api.inputs.loaders import open_loader
 from decentralized.data.core.arrays import ReadOptions
 from decentralized.data.core.file_search import listed
 from decentralized.data.core.held_files import HeldFile
-from decentralized.data.labelling.column_roles import RoleRequest, choose_labels
+from decentralized.extras.tables.roles.column_roles import RoleRequest, choose_labels
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.machine import memory
 

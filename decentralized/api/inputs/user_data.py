@@ -36,32 +36,31 @@ from decentralized.api.inputs.given_parts import (
     measure_shapes,
 )
 from decentralized.api.inputs.leases import register_entry
-from decentralized.data.columns.cell_counts import counts_rows
-from decentralized.data.columns.encoding import encode_given
-from decentralized.data.columns.row_parts import NOBODY
-from decentralized.data.columns.row_sources import tabulate_frame
-from decentralized.data.core.arrays import Arrays, Owners, ReadOptions
+from decentralized.data.core.arrays import NOBODY, Arrays, Owners, ReadOptions
 from decentralized.data.core.file_search import listed
 from decentralized.data.core.kinds import arrange_channels, describe_samples, quantize_pixels
 from decentralized.data.core.pixel_scales import match_tensor_scales
 from decentralized.data.core.sample_ties import Ties
 from decentralized.data.core.user_arrays import given
-from decentralized.data.labelling.column_roles import RoleRequest, choose_labels, describe_label_choice
-from decentralized.data.readers.feature_table import encode_rows, list_unnamed
 from decentralized.data.readers.image_files import Reading
-from decentralized.data.readers.sample_persons import tie_samples
-from decentralized.data.readers.tokens import Tokenizer
-from decentralized.data.tables.cell_style import recall_style
-from decentralized.data.tables.table_files import plain_name
 from decentralized.data.tasks.classification import Classification
 from decentralized.data.tasks.multilabel import UNKNOWN, Multilabel
 from decentralized.data.tasks.regression import Regression
 from decentralized.data.tasks.task import Task
+from decentralized.extras.file_tables.sample_persons import tie_samples
+from decentralized.extras.tables.columns.cell_counts import counts_rows
+from decentralized.extras.tables.columns.encoding import encode_given
+from decentralized.extras.tables.columns.row_sources import tabulate_frame
+from decentralized.extras.tables.feature_table import encode_rows, list_unnamed
+from decentralized.extras.tables.files.cell_style import recall_style
+from decentralized.extras.tables.roles.column_roles import RoleRequest, choose_labels, describe_label_choice
+from decentralized.extras.texts.tokens import Tokenizer
 from decentralized.networks import SMALLEST_IMAGE
 from decentralized.utils.digest import digest_json, digest_tensors
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.machine import memory
 from decentralized.utils.registry import DATASETS
+from decentralized.utils.wording import plain_name
 
 RAW_SAMPLES = 8  # test samples that are also kept as they were given
 NUMBERS = "pass numbers, a DataFrame, a list of texts, or a list of images"

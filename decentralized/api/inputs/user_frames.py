@@ -13,13 +13,14 @@ from decentralized.api.inputs.containers import gather_data
 from decentralized.api.inputs.given_labels import guess_frame_label
 from decentralized.api.inputs.given_parts import Gathered, Part, convert_array, fill_owners
 from decentralized.api.inputs.held_data import HeldData, keep_whole_classes, list_cells, spell_classes
-from decentralized.data.columns.column_file import request_features
-from decentralized.data.columns.row_sources import Source, tabulate_frame
 from decentralized.data.core.arrays import ReadOptions
-from decentralized.data.labelling.column_roles import LABEL_NAMES, decide_roles
-from decentralized.data.readers.feature_table import TableData, make_samples
-from decentralized.data.tables.table_files import Table, one_line, plain_name
+from decentralized.extras.tables.columns.column_file import request_features
+from decentralized.extras.tables.columns.row_sources import Source, tabulate_frame
+from decentralized.extras.tables.feature_table import TableData, make_samples
+from decentralized.extras.tables.files.table_files import Table
+from decentralized.extras.tables.roles.column_roles import LABEL_NAMES, decide_roles
 from decentralized.utils.errors import UsageError
+from decentralized.utils.wording import one_line, plain_name
 
 
 class Frames(HeldData):

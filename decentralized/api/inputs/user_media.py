@@ -24,13 +24,13 @@ from decentralized.data.core.near_copies import group_if_images
 from decentralized.data.core.sample_ties import Ties
 from decentralized.data.labelling.sample_list import Kind
 from decentralized.data.labelling.sample_parts import TEST_SHARE
-from decentralized.data.readers.audio import AUDIO, RATE
-from decentralized.data.readers.feature_table import TableData
 from decentralized.data.readers.image_files import PICTURE_FORMATS
 from decentralized.data.readers.image_folders import IMAGES
-from decentralized.data.readers.sample_persons import tie_samples
 from decentralized.data.tasks.classification import Classification
 from decentralized.data.tasks.task import Task
+from decentralized.extras.audio.audio import AUDIO, RATE
+from decentralized.extras.file_tables.sample_persons import tie_samples
+from decentralized.extras.tables.feature_table import TableData
 from decentralized.utils.errors import UsageError
 
 CHANNELS = (1, 3, 4)

@@ -17,20 +17,21 @@ from decentralized.api.inputs.given_parts import Gathered, Part, describe_object
 from decentralized.api.inputs.held_data import HeldData, list_cells
 from decentralized.api.inputs.user_data import GivenData
 from decentralized.api.inputs.user_frames import has_own_names, tabulate_part
-from decentralized.data.columns.row_sources import tabulate_frame
 from decentralized.data.core.arrays import ReadOptions
-from decentralized.data.exports.tools import is_export
-from decentralized.data.labelling.column_roles import RoleRequest, choose_labels
-from decentralized.data.readers.feature_table import TableData
-from decentralized.data.readers.time_series.series_files import join_series, read_series
-from decentralized.data.readers.time_series.windows import make_samples, series_files
-from decentralized.data.tables.nested_cells import write_cell
-from decentralized.data.tables.separated_text import SAMPLE
-from decentralized.data.tables.table_files import Table, plain_name
-from decentralized.data.tables.time_columns import TIME_NAMES
-from decentralized.training.prediction.forecast import choose_options, forecast_sites
+from decentralized.extras.annotations.exports.tools import is_export
+from decentralized.extras.tables.columns.row_sources import tabulate_frame
+from decentralized.extras.tables.feature_table import TableData
+from decentralized.extras.tables.files.nested_cells import write_cell
+from decentralized.extras.tables.files.separated_text import SAMPLE
+from decentralized.extras.tables.files.table_files import Table
+from decentralized.extras.tables.files.time_columns import TIME_NAMES
+from decentralized.extras.tables.roles.column_roles import RoleRequest, choose_labels
+from decentralized.extras.time_series.forecast import choose_options, forecast_sites
+from decentralized.extras.time_series.series_files import join_series, read_series
+from decentralized.extras.time_series.windows import make_samples, series_files
 from decentralized.training.prediction.trained_model import TrainedModel
 from decentralized.utils.errors import UsageError
+from decentralized.utils.wording import plain_name
 
 OF_SERIES = ("history", "horizon", "target_column", "sites")  # flags
 

@@ -14,12 +14,15 @@ import pandas as pd
 from decentralized.api.inputs.given_parts import Gathered, are_words, describe_object, list_objects
 from decentralized.api.inputs.held_data import HeldData, keep_whole_classes, list_cells, spell_classes
 from decentralized.api.inputs.user_frames import add_owner_column, join_labels, tabulate_part
-from decentralized.data.columns.row_parts import NOBODY
-from decentralized.data.columns.row_sources import tabulate_frame
-from decentralized.data.core.arrays import ReadOptions
+from decentralized.data.core.arrays import NOBODY, ReadOptions
 from decentralized.data.core.file_search import listed
-from decentralized.data.exports.tools import read_exports
-from decentralized.data.labelling.column_roles import (
+from decentralized.data.labelling.sample_list import PART_COLUMNS, Sample
+from decentralized.extras.annotations.exports.tools import read_exports
+from decentralized.extras.tables.columns.row_sources import tabulate_frame
+from decentralized.extras.tables.feature_table import TableData
+from decentralized.extras.tables.files.nested_cells import hold_cells
+from decentralized.extras.tables.files.separated_text import SAMPLE
+from decentralized.extras.tables.roles.column_roles import (
     LABEL_NAMES,
     OWNER_COLUMNS,
     TEXT_COLUMNS,
@@ -28,15 +31,11 @@ from decentralized.data.labelling.column_roles import (
     RoleRequest,
     decide_roles,
 )
-from decentralized.data.labelling.sample_list import PART_COLUMNS, Sample
-from decentralized.data.readers.feature_table import TableData
-from decentralized.data.readers.text_dataset import make_samples
-from decentralized.data.readers.text_files import Text, is_in_words, read_rows
-from decentralized.data.tables.nested_cells import hold_cells
-from decentralized.data.tables.separated_text import SAMPLE
-from decentralized.data.tables.table_files import plain_name
+from decentralized.extras.texts.text_dataset import make_samples
+from decentralized.extras.texts.text_files import Text, is_in_words, read_rows
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.notes import Note, get_fact, get_kind
+from decentralized.utils.wording import plain_name
 
 PIECE = re.compile(r", part \d+ of \d+$")  # of a text that a language model reads in pieces
 

@@ -21,8 +21,8 @@ import pandas as pd
 import torch
 from torch import Tensor, nn
 
+from decentralized.extras.prediction.model_object import Model
 from decentralized.training.core.meaning import IN_STATE
-from decentralized.training.prediction.model_object import Model
 from decentralized.utils.digest import digest_tensors
 
 CONSTANTS = (int, float, complex, str, bytes, type(None), torch.dtype)
@@ -30,7 +30,7 @@ OWN_OF_MODULES = frozenset(vars(nn.Module()))  # what all modules have: paramete
 OF_MEANING = frozenset(("reading", "blueprint", "layers"))  # of run.model; the names of stored runs are without them
 INSTALLED = tuple(sysconfig.get_path(name) for name in ("stdlib", "purelib", "platlib"))
 RELEASED_PLACES = {  # of this project's layers. Their order is part of the digests in the names of stored runs.
-    "decentralized.training.prediction.model_object.": "decentralized.model.",
+    "decentralized.extras.prediction.model_object.": "decentralized.model.",
     "decentralized.api.user_network.": "decentralized.given_network.",
     "decentralized.networks.architectures.": "decentralized.networks.",
 }

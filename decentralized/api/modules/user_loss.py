@@ -8,7 +8,7 @@ from typing import Any
 
 from decentralized.api.inputs.leases import register_entry
 from decentralized.api.modules.code_digest import digest_code
-from decentralized.data.tasks.own_loss import remove_reduction
+from decentralized.extras.own_loss import remove_reduction
 from decentralized.utils.errors import UsageError
 from decentralized.utils.registry import LOSSES
 from decentralized.utils.user_code import allow, is_own, short

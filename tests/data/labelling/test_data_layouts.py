@@ -10,8 +10,8 @@ from PIL import Image
 
 from decentralized.data.core.arrays import Arrays, ReadOptions
 from decentralized.data.dataset_loader import load_dataset
-from decentralized.data.readers.audio import audiofolder
 from decentralized.data.readers.image_folders import imagefolder
+from decentralized.extras.audio.audio import audiofolder
 from decentralized.utils.errors import UsageError
 from tests.data.sound_files import tone, wav_bytes
 

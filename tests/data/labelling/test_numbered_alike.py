@@ -6,7 +6,7 @@ import pandas as pd
 import pytest
 
 from decentralized.data.labelling.folder_layouts import labelled_files
-from decentralized.data.readers.audio import AUDIO
+from decentralized.extras.audio.audio import AUDIO
 from decentralized.utils.errors import UsageError
 
 TRAIN = pd.DataFrame({"id": [3, 0, 1, 2], "label": ["cat", "cat", "dog", "dog"]})

@@ -17,9 +17,9 @@ import pytest
 from PIL import Image
 
 from decentralized.data.core.kinds import describe_samples
-from decentralized.data.readers.feature_table import decode_rows
 from decentralized.data.readers.image_files import decode_images
-from decentralized.data.readers.text_dataset import decode_texts
+from decentralized.extras.tables.feature_table import decode_rows
+from decentralized.extras.texts.text_dataset import decode_texts
 from decentralized.peers.private import private_samples
 from decentralized.peers.private.codebook import Codebook, CodedColumn
 from decentralized.peers.private.private_cells import read_number

@@ -10,7 +10,7 @@ from decentralized.peers.pruning import team_judge
 from decentralized.visualization.report import write_report
 from tests import ROOT
 from tests.command import load
-from tests.labels.made_up_judge import count_wrong_labels
+from tests.extras.judge.made_up_judge import count_wrong_labels
 from tests.peers.pruning.test_team_judge import ask
 from tests.peers.teams import SmallTeam
 from tests.released.interrupted_team import OWNERS

@@ -11,9 +11,10 @@ import torch
 from PIL import Image
 
 import decentralized as dl
+from decentralized.extras.judge import known_judges
+from decentralized.extras.judge.pretrained_judge import replace_inputs
 from decentralized.labels import similar_images
 from decentralized.labels.model_outputs import solve_leaving_out
-from decentralized.labels.pretrained_judge import replace_inputs
 from decentralized.peers import disclosure, owner_pruning
 from decentralized.peers.__main__ import main
 from decentralized.peers.exchange.pools import TeamRefusal
@@ -21,7 +22,6 @@ from decentralized.peers.exchange.post import TURN
 from decentralized.peers.owner_pruning import STAGE2, prune_together, publish_pruning
 from decentralized.peers.pruning import pruned_training, team_judge
 from decentralized.peers.pruning.pruning_request import read_pruning
-from decentralized.scoring import known_judges
 from decentralized.storage.folder_reader import RunFolder
 from decentralized.storage.pruning_sentences import EQUAL_STEPS
 from decentralized.storage.run_files import read_labels
@@ -30,8 +30,8 @@ from decentralized.training.protocols.ridge import Sums, solve_ridge
 from decentralized.utils.errors import UsageError
 from decentralized.visualization.report import write_report
 from tests.command import load, refused
-from tests.labels.made_up_judge import CLASSES, count_wrong_labels, use_made_up_judge
-from tests.networks.test_published_networks import publish
+from tests.extras.hub.test_published_networks import publish
+from tests.extras.judge.made_up_judge import CLASSES, count_wrong_labels, use_made_up_judge
 from tests.peers.pruning.test_team_pruning import FLAGS, copy_team, make_animals, train_team
 from tests.peers.teams import Killed, SmallTeam
 
@@ -63,7 +63,7 @@ def train_owners(folder, shifts, checked=(0, 1), flags="", **terms):
     team.own_flags = {k: {"checked_labels": "val"} for k in checked}
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr("decentralized.peers.learning.own_results.write_label_check", lambda *_, **__: None)
-        patch.setattr("decentralized.training.measuring.final_result.compare_with_simple_models", lambda *_: {})
+        patch.setattr("decentralized.extras.simple_models.simple_comparison.compare_with_simple_models", lambda *_: {})
         team.finish("train", flags={"personal": False})
     return team
 

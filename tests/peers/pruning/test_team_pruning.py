@@ -66,7 +66,7 @@ def train_team(folder, tables, flags=FLAGS, **terms):
     team = SmallTeam(folder, tables, flags, **terms)
     with pytest.MonkeyPatch.context() as patch:  # these take most of the time, and a pruning reads neither
         patch.setattr("decentralized.peers.learning.own_results.write_label_check", lambda *_, **__: None)
-        patch.setattr("decentralized.training.measuring.final_result.compare_with_simple_models", lambda *_: {})
+        patch.setattr("decentralized.extras.simple_models.simple_comparison.compare_with_simple_models", lambda *_: {})
         team.finish("train", flags={"personal": False})
     return team
 

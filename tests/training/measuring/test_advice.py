@@ -10,9 +10,9 @@ from sklearn.pipeline import make_pipeline
 from sklearn.preprocessing import StandardScaler
 
 from decentralized import main, main_pruned
+from decentralized.extras.simple_models.simple_comparison import measure_balanced_lead
+from decentralized.extras.simple_models.simple_models import fit_model, score_balanced_accuracy
 from decentralized.storage.run_files import read_summary
-from decentralized.training.measuring.final_result import measure_balanced_lead
-from decentralized.training.measuring.simple_models import fit_model, score_balanced_accuracy
 from tests.command import arguments, refused
 
 DIVERGING = ("--lr", "1e14", "--epochs", "6")

@@ -12,11 +12,11 @@ import pytest
 import decentralized as dl
 from decentralized import main, main_pruned
 from decentralized.experiments.shared_defaults import share_defaults
+from decentralized.extras.tables import table_defaults
 from decentralized.storage.run_files import write_json
 from decentralized.storage.score_files import read_scores
 from decentralized.training.measuring.best_round import Validation, is_worth_returning
 from decentralized.utils.args import Config
-from decentralized.utils.config import defaults
 from decentralized.utils.config.parser import parse
 from decentralized.utils.errors import UsageError
 from tests.command import Killed, kill_in_round, load, metrics, same_tensors, summary
@@ -39,8 +39,8 @@ def make_table(wrong_share):
 @pytest.fixture(scope="module", autouse=True)
 def short_default():
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(defaults, "choose_table_epochs", lambda *_: EPOCHS)
-        patch.setattr("decentralized.training.measuring.final_result.compare_with_simple_models", lambda *_: {})
+        patch.setattr(table_defaults, "choose_table_epochs", lambda *_: EPOCHS)
+        patch.setattr("decentralized.extras.simple_models.simple_comparison.compare_with_simple_models", lambda *_: {})
         yield
 
 
@@ -109,7 +109,7 @@ def test_a_record_repeats_the_choice_unless_a_flag_replaces_it(whole, flags, end
 
 
 def test_cells_that_share_a_default_length_keep_their_best_rounds(table, monkeypatch):
-    monkeypatch.setattr(defaults, "choose_table_epochs", lambda rows, workers, batch_size: 10 * workers)
+    monkeypatch.setattr(table_defaults, "choose_table_epochs", lambda rows, workers, batch_size: 10 * workers)
     cells = [{"dataset_name": "table", "dataset_path": str(table), "num_workers": count} for count in (2, 3)]
     assert all(flags["epochs"] == 20 and flags["keep_best"] for flags in share_defaults(Config, cells))
 

@@ -11,11 +11,13 @@ from torch import nn
 
 import decentralized as dl
 from decentralized import main
-from decentralized.data.readers import feature_table, new_media, text_dataset
+from decentralized.data.readers import new_media
+from decentralized.extras.prediction.model_object import Model
+from decentralized.extras.tables import feature_table
+from decentralized.extras.texts import text_dataset
 from decentralized.networks.model_files import read_model_file, write_model_file
 from decentralized.training.measuring import model_check
 from decentralized.training.predict import open_model
-from decentralized.training.prediction.model_object import Model
 from decentralized.utils.registry import BUILT_IN, NETWORKS
 from tests.command import prune, says, train
 from tests.helpers import require_peft

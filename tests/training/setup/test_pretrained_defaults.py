@@ -5,15 +5,15 @@ import torch
 from safetensors.torch import load_file
 from torch import nn
 
+from decentralized.extras.hub.new_head import measure_feature_length, start_new_head
 from decentralized.networks import head, load_model
 from decentralized.training.setup.adaptation import plan_adaptation
 from decentralized.training.setup.build import build, sizes_of
-from decentralized.training.setup.start_weights import measure_feature_length, start_new_head
 from decentralized.utils.args import Config
 from decentralized.utils.config.network_kinds import HUB_FEATURE_LENGTH
 from decentralized.utils.config.parser import make_config
 from tests.command import train
-from tests.networks.test_published_networks import SIZES, import_beside_torchvision, publish
+from tests.extras.hub.test_published_networks import SIZES, import_beside_torchvision, publish
 
 
 @pytest.mark.parametrize("flags, pixels, side", [({}, 32, 128), ({"image_size": 64}, 64, None), ({}, 200, None)])

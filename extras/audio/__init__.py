@@ -1,0 +1,1 @@
+"""Audio clips, which networks see as spectrograms."""

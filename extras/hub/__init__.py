@@ -1,0 +1,1 @@
+"""Published networks of Hugging Face, timm and torchvision by their names there, and LoRA."""

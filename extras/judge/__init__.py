@@ -1,0 +1,1 @@
+"""``--check_with``: a frozen pretrained network judges the labels of a run."""

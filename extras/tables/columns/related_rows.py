@@ -1,0 +1,215 @@
+"""Find the rows of a table that must stay on one side of a drawn split: those of one person or group, and copies.
+
+Such rows get one digest, and a draw never divides the rows of a digest (data/core/holdout.py).
+
+Legend: R rows with a label, k rows, D distinct rows, G groups.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from dataclasses import dataclass
+from itertools import chain
+
+import numpy as np
+import pandas as pd
+import torch
+from scipy.sparse import coo_array
+from scipy.sparse.csgraph import connected_components
+
+from decentralized.data.core.arrays import Arrays
+from decentralized.data.core.digests import digest_samples, mix_digests
+from decentralized.extras.tables.columns.description import Column
+from decentralized.extras.tables.columns.guesses import FEWEST_PERSONS
+from decentralized.extras.tables.columns.persons import find_persons, number_groups
+from decentralized.extras.tables.columns.row_digests import RowContent, digest_groups, digest_rows, read_as_categories
+from decentralized.extras.tables.files.table_files import Table
+from decentralized.utils.wording import count_noun
+
+FEWEST_DISTINCT = 20  # rows; fewer are the values of a category
+RARE = (1.0, 0.01)  # equal rows that chance gives a row; the second limit finds a few copies among many such rows
+USUAL = 0.6  # share from which on a value says little, as the zeros of a one-hot encoding do
+BEYOND_CHANCE = 3  # times as many rows as chance explains must have an equal one
+OFTEN_REPEATED = 0.1  # share of the rows that repeat a person, from which on persons are drawn instead of rows
+
+
+@dataclass(frozen=True)
+class RelatedRows:
+    """Say which rows stay together.
+
+    ``group_R`` numbers the groups, if these are drawn instead of rows. ``name_R`` has the group or the person of each
+    row ('': none) as ``column`` names it. ``person_columns``: all that name persons."""
+
+    digest_R: np.ndarray
+    group_R: np.ndarray | None
+    name_R: np.ndarray | None
+    column: str | None
+    person_columns: tuple[str, ...]
+    notes: list[str]
+    copy_R: np.ndarray | None = None  # a number that only copies share
+
+
+def relate_rows(
+    tables: Sequence[Table],
+    columns: Sequence[Column],
+    content: RowContent,
+    kept_R: np.ndarray,
+    part_R: np.ndarray,
+    class_R: np.ndarray | None,
+    group: str | None,
+    stated_features: Collection[str],
+    recorded_persons: Mapping[str, bool] | None = None,
+) -> RelatedRows:
+    """Return which of the kept rows stay together. ``part_R``: as the tables give it. ``group``: the user's column of
+    groups. A column among the ``stated_features`` is an ordinary input, and keeps no rows together."""
+    by_name = {column.name: column for column in columns}
+    digest_R, content_R = (digests[kept_R] for digests in digest_rows(tables, columns, content))
+
+    # 1. Find the copies, and then the persons. Copies would make a row number look like a person who returns.
+    copy_R = number_copies(content_R, (values_R[kept_R] for values_R in content.describing.values()))
+    _, original_k = np.unique(copy_R, return_index=True)
+    persons = find_persons(tables, content.columns, content.values, kept_R[original_k], recorded_persons)
+
+    exact_R = copy_R
+    for target in (column for column in columns if column.kind == "value"):
+        target_R = pd.factorize(read_as_categories(tables, target)[kept_R])[0]
+        described = (values_R[kept_R] for values_R in content.describing.values())
+        exact_R = number_copies_with_target(content_R, described, target_R)
+
+    # 2. Read whom each row is about.
+    column = group if group in by_name else persons.subject
+    name_R = None if column is None else read_as_categories(tables, by_name[column])[kept_R]
+    if name_R is not None and column != group:
+        owners = [read_as_categories(tables, one)[kept_R] for one in columns if one.kind == "owner"]
+        name_R = choose_persons(name_R, part_R == "train", [*owners, *([] if class_R is None else [class_R])])
+
+    # 3. Give related rows one digest.
+    notes = []
+    group_R = None
+    links = [copy_R]
+    if name_R is not None and column == group:
+        group_R = number_groups(name_R)
+    elif name_R is not None and column not in stated_features:
+        person_R = number_groups(name_R)
+        links.append(person_R)
+        notes.append(f"rows with the same {column} stay on one side of a drawn split")
+        # A few repeats must not move all other rows. And groups would let --checked_labels change a given split.
+        if (part_R == "train").all() and pd.Series(person_R).duplicated().mean() >= OFTEN_REPEATED:
+            group_R = person_R
+    if name_R is not None and group_R is not None:
+        digest_R = digest_groups(name_R, digest_R)
+    else:  # a copy takes the digest that its original had alone
+        digest_R = np.where(np.bincount(copy_R)[copy_R] > 1, content_R, digest_R)
+    notes += say_copied_rows(len(kept_R) - len(original_k))
+    is_all_given = {"val", "test"} <= set(part_R)
+    digest_R = share_digests(digest_R, links)
+    return RelatedRows(digest_R, group_R, name_R, column, persons.columns, [] if is_all_given else notes, exact_R)
+
+
+def say_copied_rows(count: int) -> list[str]:
+    """Say that so many copies stay with their originals, if there are any."""
+    if not count:
+        return []
+    return [f"copies stay on the side of their original in a drawn split: {count_noun(count, 'sample')}"]
+
+
+def choose_persons(name_R: np.ndarray, is_free_R: np.ndarray, needed: Sequence[np.ndarray]) -> np.ndarray | None:
+    """Return the person of each row ('': none), or None if no person repeats, or whole persons cannot be held out.
+
+    ``is_free_R``: the rows to draw from. ``needed``: the owners and the classes [R], which the training must keep."""
+    sizes = pd.Series(name_R).value_counts()
+    name_R = np.where(np.isin(name_R, sizes.index[sizes > len(name_R) / 2]), "", name_R)  # such as 0 or 'anonymous'
+    person_R = number_groups(name_R)
+    if np.bincount(person_R).max() == 1 or len(np.unique(person_R[is_free_R])) <= FEWEST_PERSONS:
+        return None
+    for needed_R in needed:
+        has_one_person_R = pd.Series(person_R).groupby(needed_R).transform("nunique") == 1
+        if has_one_person_R.mean() > 0.5:
+            return None
+    return name_R
+
+
+def number_copies(content_k: np.ndarray, columns: Iterable[np.ndarray]) -> np.ndarray:
+    """Return a number for each row [k], from 0, that only its copies share. Equal rows share ``content_k``.
+
+    Chance makes rows equal where the ``columns`` have few values. So the table has copies only if far more of its rare
+    rows are repeated than chance explains."""
+    _, first_D, place_k, size_D = np.unique(content_k, return_index=True, return_inverse=True, return_counts=True)
+    alone_k = np.arange(len(content_k))
+    if size_D.max() == 1 or len(size_D) < FEWEST_DISTINCT:
+        return alone_k
+    codes = [pd.factorize(values_k[first_D], use_na_sentinel=False)[0] for values_k in columns]
+    expected_D = np.maximum(len(content_k) * estimate_chances(codes), estimate_twins(codes, size_D))
+    for limit in RARE:
+        is_rare_D = expected_D < limit
+        repeated_count = int((size_D[is_rare_D] > 1).sum())
+        if repeated_count <= BEYOND_CHANCE * -np.expm1(-expected_D[is_rare_D]).sum():
+            continue
+        # The more of the rare rows are copied, the likelier it is that the common ones are too.
+        copy_odds = repeated_count / (is_rare_D.sum() - repeated_count + FEWEST_DISTINCT)
+        is_copied_D = expected_D < max(limit, copy_odds)
+        return np.unique(np.where(is_copied_D[place_k], first_D[place_k], alone_k), return_inverse=True)[1]
+    return alone_k
+
+
+def number_copies_with_target(content_k: np.ndarray, columns: Iterable[np.ndarray], target_k: np.ndarray) -> np.ndarray:
+    """Return :func:`number_copies` for a regression, whose equal targets share ``target_k``.
+
+    An equal target tells a copy from chance, unless it follows from the inputs, as in a price list."""
+    with_target_k = mix_digests(content_k, target_k)
+    if len(np.unique(with_target_k)) == len(np.unique(content_k)):
+        return number_copies(content_k, columns)
+    return number_copies(with_target_k, chain([target_k], columns))
+
+
+def estimate_chances(codes: Sequence[np.ndarray]) -> np.ndarray:
+    """Return the chance [D] of each distinct row if its columns were independent. ``codes`` number their values.
+
+    A column that only repeats what others say does not count. That shows as long as these leave some rows equal."""
+    chance_D = np.ones(len(codes[0]))
+    prefix_D = np.zeros(len(chance_D), np.int64)  # numbers the combinations of the columns so far
+    for code_D in sorted(codes, key=lambda code_D: (code_D.max(), code_D.tobytes())):
+        longer_D = pd.factorize(prefix_D * len(code_D) + code_D)[0]
+        is_repetition = longer_D.max() == prefix_D.max() < len(code_D) - 1
+        if not is_repetition:
+            share_D = np.bincount(code_D)[code_D] / len(code_D)
+            chance_D *= np.where(share_D < USUAL, share_D, 1.0)
+        prefix_D = longer_D
+    return chance_D
+
+
+def estimate_twins(codes: Sequence[np.ndarray], size_D: np.ndarray) -> np.ndarray:
+    """Return how many rows would equal each distinct row [D] by chance, judging by those that differ from it in only
+    one column. This holds where columns depend on each other, as the symptoms of a disease do."""
+    digests = [mix_digests(np.full(len(code_D), k), code_D) for k, code_D in enumerate(codes)]
+    row_digest_D = np.sum(digests, axis=0)
+    twins_D = np.zeros(len(size_D))
+    for code_D, digest_D in zip(codes, digests, strict=True):
+        rest_D = pd.factorize(row_digest_D - digest_D)[0]
+        near_count_D = np.bincount(rest_D, weights=size_D)[rest_D] - size_D
+        same_count_D = np.bincount(code_D)[code_D]
+        odds_D = same_count_D / np.maximum(len(code_D) - same_count_D, 1)
+        twins_D = np.maximum(twins_D, near_count_D * odds_D)
+    return twins_D
+
+
+def share_digests(digest_k: np.ndarray, links: Sequence[np.ndarray]) -> np.ndarray:
+    """Give rows the smallest digest among those that they are linked to, by a digest or by a number [k] of ``links``.
+    Links that would chain over half of the rows do not count, because nothing could be held out."""
+    count = len(digest_k)
+    for link_k in reversed(links):
+        own_k = pd.factorize(digest_k)[0]
+        graph = coo_array((np.ones(count), (own_k, count + link_k)), shape=(2 * count, 2 * count))
+        unit_k = connected_components(graph, directed=False)[1][own_k]
+        if np.bincount(unit_k).max() <= max(count / 2, np.bincount(own_k).max()):
+            digest_k = pd.Series(digest_k).groupby(unit_k).transform("min").to_numpy()
+    return digest_k
+
+
+def number_copied_rows(data: Arrays, equal_s: np.ndarray) -> np.ndarray:
+    """Return :func:`number_copies` for all samples [s] of a data set. Equal ones share ``equal_s``."""
+    inputs_sF = torch.cat([data.inputs_n, data.test_inputs_m]).flatten(1)
+    if data.task.kind == "regression":
+        values_sC = torch.cat([data.targets_n, data.test_targets_m])[:, 0]
+        return number_copies_with_target(equal_s, inputs_sF.numpy().T, digest_samples(values_sC))
+    return number_copies(equal_s, inputs_sF.numpy().T)
