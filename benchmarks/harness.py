@@ -9,8 +9,6 @@
         losses = {seed: train(seed, options.folder) for seed in loop_seeds(options.runs)}
         yield Table(["seed", "loss"], losses.items())
         yield {"losses": losses}
-
-The product is imported only where it is needed: ``first_gradient`` counts the calls that loading it makes.
 """
 
 from __future__ import annotations
@@ -22,15 +20,16 @@ import types
 import typing
 from collections.abc import Callable, Collection, Generator, Iterator
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple, TypeVar
 
 from decentralized.benchmarks.tables import Printer, Table
+from decentralized.storage.run_files import write_json
+from decentralized.utils.args import Config
+from decentralized.utils.config.parser import Help, Parser, parse
+from decentralized.utils.errors import UsageError, unknown_name
 from decentralized.utils.process.command import command
 
-if TYPE_CHECKING:
-    from decentralized.utils.args import Config
-
-C = TypeVar("C", bound="Config")
+C = TypeVar("C", bound=Config)
 Declared = TypeVar("Declared", bound="OwnOptions")
 # A text and a table are printed, a list is a further row of the last table, a dictionary is written to ``options.out``.
 Report = Generator[str | Table | list[Any] | dict[str, Any], None, None]
@@ -86,8 +85,6 @@ class FurtherOptions(OwnOptions):
 
     def parse_further(self, kind: type[C], *defaults: str) -> C:
         """Parse the further flags, after those that the benchmark gives by default."""
-        from decentralized.utils.config.parser import parse
-
         return parse(kind, [*defaults, *self.further], self.description, varied=True)
 
 
@@ -121,9 +118,6 @@ def benchmark(
 
 def parse_options(options: OwnOptions, argv: list[str], program: str) -> None:
     """Set the options to the values of a command line, and check these."""
-    from decentralized.utils.config.parser import Help, Parser
-    from decentralized.utils.errors import UsageError, unknown_name
-
     parser = Parser(prog=program, description=options.description, formatter_class=Help)
     flags, hints = {}, typing.get_type_hints(type(options))
     for name, declared in options.list_declared().items():
@@ -168,8 +162,6 @@ def publish_report(report: Report, options: OwnOptions) -> None:
         if not isinstance(part, dict):
             printer.print_part(part)
         elif (path := options.list_values()["out"]) is not None:
-            from decentralized.storage.run_files import write_json
-
             write_json(path, part)
 
 

@@ -248,7 +248,7 @@ def scoring(task: Task) -> Figures:
     images, samples = ("digits", 96) if task.quick else ("3x32x32", 768)
     case = Case("cnn", images, 4 if task.quick else 8, 32, samples, 2 if task.quick else 10, 0.1, "threads", True)
     parts = ("training", "pass", "cascade")
-    with Probe(scored_run, case, 1, 0.1, task.device, parts) as probe:
+    with Probe(scored_run, case, 1, 0.1, task.device) as probe:
         sizes = probe()
         sides = {part: partial(probe, part) for part in parts}
         turns = take_turns(sides, task.turns[1], enough=task.seconds_left() / 2, at_least=2)

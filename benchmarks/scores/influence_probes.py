@@ -1,28 +1,23 @@
-"""What runs in the measuring processes of ``benchmarks.scores.influence``: a short run, and all that is timed of it.
+"""A short run whose training and scoring ``benchmarks.device.gpu`` times in its measuring processes.
 
-Legend: N workers, D floats a row, P trainable floats, n training samples, T local steps, r hops.
+Legend: N workers, D floats a row, C channels, n training samples, T local steps.
 """
 
 from __future__ import annotations
 
-import contextlib
-import copy
 import dataclasses
 import math
 import tempfile
-from collections.abc import Callable, Collection, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
-from functools import cached_property, partial
 from pathlib import Path
 from typing import Any
 
 import torch
 from torch import Tensor
 
-from decentralized.attribution.dice import compute_direction, replay_states
-from decentralized.attribution.method import Options, compute_objective, score_samples, weigh_workers
-from decentralized.benchmarks.common import peak_memory, repeat_for
-from decentralized.benchmarks.scores.influence_if_part import compare_if
+from decentralized.attribution.method import score_samples
+from decentralized.benchmarks.common import repeat_for
 from decentralized.networks import load_model
 from decentralized.scoring.recorded_run import RecordedRun
 from decentralized.training.core.prepared_job import Job
@@ -30,14 +25,10 @@ from decentralized.training.protocols.gossip import Gossip
 from decentralized.training.setup.build import build
 from decentralized.training.storage import checkpoint
 from decentralized.utils.args import Config
-from decentralized.utils.influence import score_with_ekfac, select_steps
 from decentralized.utils.process.progress import Progress, ignored
-from decentralized.workers.derivatives import piece_size
 from decentralized.workers.engines.engine import Engine
 from decentralized.workers.engines.row_layout import RowLayout
 from decentralized.workers.worker_vision import Fleet
-
-HOPS = (1, 2, 3)
 
 
 @dataclass(frozen=True)
@@ -150,21 +141,10 @@ class OnePass:
             self.first_N += 1
 
 
-def naive_dice(run: Kept, states: list[Tensor], t: int, i: int) -> float:
-    """n_j / T times the 1-hop score of sample i with ``dice_rounds`` 1, as released code computes it: validation
-    gradients anew for every sample, and the sample's own gradient."""
-    gradients = [compute_objective(run, rows_ND, "nodes")[1] for rows_ND in states]
-    rho_NP, j = compute_direction(run, t, states, gradients), int(run.worker_of_n[i])
-    own_1D = run.derivatives.validation_gradient(states[0][j : j + 1], run.job.samples, torch.tensor([i]))[1]
-    return -(rho_NP[j] @ own_1D[0, : run.P]).item()
-
-
 class ScoredRun:
-    """A case's run, and the seconds that each part of scoring it takes (``only``: of these parts)."""
+    """A case's run, and the seconds that its training, a pass over its data and its scores take."""
 
-    def __init__(
-        self, case: Case, threads: int, seconds: float, device: str = "cpu", only: Collection[str] | None = None
-    ):
+    def __init__(self, case: Case, threads: int, seconds: float, device: str = "cpu"):
         self.case, self.seconds, self.device = case, seconds, torch.device(device)
         self.job = job = build_job(case, threads, device)
         self.folder = tempfile.TemporaryDirectory()
@@ -173,45 +153,13 @@ class ScoredRun:
         self.run.set_final(checkpoint.snapshot(fleet))
         self.kept = Kept(self.run)
         self.one_pass = OnePass(job)
-        self.t = select_steps(self.run.num_steps, 1, 1)[0][0]
-        self.states = replay_states(self.kept, self.t, 1, "nodes")[0]
-        rows_ND = self.states[0]
-        rho_NP = torch.randn(rows_ND[:, : self.run.P].shape, generator=torch.Generator().manual_seed(0)).to(device)
-        statistics_NS = torch.ones_like(rows_ND[:, self.run.P :])
         self.parts: dict[str, Callable[[], object]] = {
             "training": lambda: train(job),
             "pass": self.one_pass,
-            "validation": lambda: self.run.validation_gradient(rows_ND),
-            "product": lambda: self.run.step_adjoint(self.t, rows_ND, rho_NP, statistics_NS),
-            **{
-                f"dice_{hops}": partial(score_samples, "dice", self.kept, Options(dice_hops=hops, dice_rounds=1))
-                for hops in HOPS
-            },
-            "dice_naive": lambda: naive_dice(self.kept, self.states, self.t, int(job.train_ids[0])),
-            "delete": lambda: score_samples("delete", self.kept, Options(delete_checkpoints=1)),
             "cascade": lambda: score_samples("cascade", self.kept),
-            "cascade_replayed": lambda: score_samples("cascade", self.run),
-            "if": lambda: score_with_ekfac(*inputs_of_if(self.kept)),
-            "if_forward": self.forward,
-            "if_features": lambda: score_with_ekfac(*self.head_inputs),
         }
-        for name, part in self.parts.items():  # the first run pays for memory and imports
-            if only is None or name in only:
-                part()
-
-    @cached_property
-    def head_inputs(self) -> tuple:
-        """What ``if`` reads."""
-        return inputs_of_if(self.run)
-
-    @torch.no_grad()
-    def forward(self) -> None:
-        """One network's logits of all training and validation samples, on the fleet's threads."""
-        samples, engine = self.job.samples, self.job.engine
-        model = copy.deepcopy(self.job.model).to(self.device).eval()
-        for ids_n in (self.job.train_ids, self.job.val_ids):
-            pieces = ids_n.to(self.device).split(piece_size(samples))
-            engine.map(torch.no_grad()(lambda piece: model(samples.plain(piece)[0])), pieces)
+        for part in self.parts.values():  # the first run pays for memory and imports
+            part()
 
     def describe(self) -> dict[str, Any]:
         """Sizes of the run."""
@@ -219,35 +167,13 @@ class ScoredRun:
         return {"case": self.case.name, **sizes, "floats": self.run.fleet.layout.D}
 
     def measure(self, part: str) -> dict[str, float]:
-        """Seconds of the part (of all n samples, where it is about them) and the MiB the process held at most."""
-        forget_peak_memory(self.device)
+        """Seconds of the part (of all n samples, where it is about them)."""
         calls, seconds = repeat_for(self.seconds, self.parts[part], self.device)
-        count = {"dice_naive": len(self.job.train_ids), "pass": self.one_pass.share}.get(part, 1)
-        return {"seconds": count * seconds / calls, "peak_mib": peak_memory(self.device)}
+        share = self.one_pass.share if part == "pass" else 1
+        return {"seconds": share * seconds / calls}
 
 
-def scored_run(
-    case: Case, threads: int, seconds: float, device: str, only: Collection[str] | None = None
-) -> Callable[[str], dict[str, Any]]:
+def scored_run(case: Case, threads: int, seconds: float, device: str) -> Callable[[str], dict[str, Any]]:
     """For a Probe: the sizes of the run for part "", else its measurements."""
-    scored = ScoredRun(case, threads, seconds, device, only)
+    scored = ScoredRun(case, threads, seconds, device)
     return lambda part="": scored.measure(part) if part else scored.describe()
-
-
-def last_layer_alone(model: str, n: int, v: int) -> Callable[[], dict[str, float]]:
-    """For a Probe: :func:`compare_if`."""
-    return lambda: compare_if(model, n, v)
-
-
-def forget_peak_memory(device: torch.device) -> None:
-    """Start the high-water mark of :func:`peak_memory` anew, where the system can (Linux, CUDA)."""
-    if device.type == "cuda":
-        torch.cuda.reset_peak_memory_stats(device)
-    with contextlib.suppress(OSError):
-        Path("/proc/self/clear_refs").write_text("5")
-
-
-def inputs_of_if(run: RecordedRun) -> tuple:
-    """What ``if`` reads of a run."""
-    layer = run.last_layer(weigh_workers(run.num_workers, "nodes"))
-    return layer.head, layer.train_features, layer.train_targets, layer.val_features, layer.val_targets

@@ -23,7 +23,6 @@ import decentralized as dl
 from decentralized import main_pruned
 from decentralized.attribution.if_variants import DAMPING, compute_gradient_ratio, score_with_pydvl
 from decentralized.attribution.trajectory import LastLayer
-from decentralized.benchmarks.scores.influence_if_part import FrozenNetwork, features_of, fit_head
 from decentralized.networks import head, load_model
 from decentralized.scoring.score_cache import list_score_settings
 from decentralized.scoring.stage1 import Stage1, open_stage1
@@ -31,6 +30,7 @@ from decentralized.utils.config.parser import parse
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.errors import UsageError
 from decentralized.utils.influence import score_with_ekfac
+from tests.attribution.frozen_network import FrozenNetwork, features_of, fit_head
 from tests.command import arguments, refused
 
 pytestmark = pytest.mark.numpy1  # also runs with NumPy 1

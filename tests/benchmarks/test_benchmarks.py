@@ -15,17 +15,11 @@ from types import SimpleNamespace
 import pytest
 import torch
 
-from decentralized.attribution.method import Options, score_samples
+from decentralized.attribution.method import score_samples
 from decentralized.benchmarks.common import Probe, Stopwatch, median_ratio, repeat_for, take_turns
 from decentralized.benchmarks.device import gpu, gpu_probes
 from decentralized.benchmarks.device.gpu_checks import CHECKS, Check, Task, figure, finish, pair_figure, reason
-from decentralized.benchmarks.scores.influence import (
-    PARTS,
-    describe as describe_influence,
-    main as influence_main,
-    ratios,
-)
-from decentralized.benchmarks.scores.influence_probes import Case, ScoredRun, naive_dice
+from decentralized.benchmarks.scores.influence_probes import Case, ScoredRun
 from decentralized.benchmarks.speed.bars import check_bars, describe, judged
 from decentralized.benchmarks.speed.rule import main as rule_main
 from decentralized.benchmarks.speed.training import main
@@ -156,40 +150,22 @@ def test_the_command(tmp_path):
     assert f"{row['node_steps_per_second']:.1f}" in done.stdout and record["machine"]["cores"] >= 1
 
 
-def test_influence_ratios_are_over_the_unavoidable_work():
-    turns = {part: [1.0, 2.0, 10.0] for part in PARTS}  # the machine slows down; ratios within a turn do not
-    turns["cascade"], turns["cascade_replayed"] = [2.6, 5.2, 26.0], [3.0, 6.0, 30.0]
-    checks = {c["part"]: c for c in ratios(turns, convolutional=False)}
-    assert checks["dice_1"]["value"] == pytest.approx(1 / 3) and checks["dice_3"]["value"] == pytest.approx(1 / 7)
-    assert checks["cascade"]["value"] == pytest.approx(2.6) and not checks["cascade"]["ok"]
-    assert checks["cascade_replayed"]["value"] == pytest.approx(0.4) and checks["cascade_replayed"]["ok"]
-    assert {c["part"]: c["ok"] for c in ratios(turns, convolutional=True)}["cascade"]
-    assert describe_influence("mlp", checks["cascade"]) == "missed  mlp: cascade, states kept: 2.6 <= 2.5 of training"
-
-
 @pytest.fixture(scope="module")
 def scored():
     return ScoredRun(Case("mlp", "digits", 4, 16, 150, 2, 0.05, "vmap", False), threads=1, seconds=0.0)
 
 
-def test_what_the_influence_benchmark_compares_agrees(scored):
-    """Kept and replayed states give the same scores, and naive dice is dice."""
+def test_kept_and_replayed_states_give_the_same_scores(scored):
     assert len(list(Path(scored.folder.name).rglob("round-*"))) >= 2
     assert torch.equal(score_samples("cascade", scored.kept), score_samples("cascade", scored.run))
-    scores_n, steps = score_samples("dice", scored.kept, Options(dice_rounds=1)), scored.run.num_steps
-    for i in scored.job.train_ids[:3].tolist():
-        size = len(scored.job.shards[scored.run.worker_of_n[i]])
-        naive = naive_dice(scored.kept, scored.states, scored.t, i) * steps / size
-        assert naive == pytest.approx(scores_n[i].item(), rel=1e-3)
 
 
 def test_parts_of_influence_are_measured(scored):
     samples = len(scored.job.train_ids)
-    assert set(scored.parts) == set(PARTS) and scored.describe()["samples"] == samples
+    assert scored.describe()["samples"] == samples
     assert scored.one_pass.share == pytest.approx(samples / (3 * 4 * 16))
-    for part in ("pass", "dice_2"):
-        answer = scored.measure(part)
-        assert answer["seconds"] > 0 and answer["peak_mib"] > 100
+    for part in ("training", "pass", "cascade"):
+        assert scored.measure(part)["seconds"] > 0
 
 
 @pytest.mark.release
@@ -199,16 +175,6 @@ def test_parts_of_a_colour_case_run(monkeypatch):
     scored = ScoredRun(Case("resnet18", "3x32x32", 2, 2, 12, 1, 0.01, "threads", True), threads=1, seconds=0.0)
     assert scored.run.num_steps == 3 and scored.kept.states[0].shape == (2, scored.describe()["floats"])
     assert score_samples("cascade", scored.kept).isfinite().all()
-
-
-@pytest.mark.release
-def test_the_influence_command(tmp_path, capsys):
-    out = tmp_path / "influence.json"
-    assert influence_main(["--quick", "--models", "mlp", "--threads", "1", "--out", str(out)]) == 0
-    (row,) = json.loads(out.read_text())["rows"]
-    assert row["steps"] == 3 and set(row["seconds"]) == set(PARTS)
-    assert "naive dice costs" in (printed := capsys.readouterr().out) and printed.count("mlp digits N=8 (vmap): ") == 7
-    assert influence_main(["--models", "mpl"]) == 2 and "Did you mean 'mlp'?" in capsys.readouterr().err
 
 
 @pytest.mark.slow
