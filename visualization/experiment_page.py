@@ -21,7 +21,6 @@ from decentralized.utils.process.shell_words import quote_word
 from decentralized.visualization import experiment_table
 from decentralized.visualization.drawing.style import save
 from decentralized.visualization.experiment_figures import SCREEN_WIDTH, draw_accuracy, draw_experiment
-from decentralized.visualization.experiment_latex import write_latex
 from decentralized.visualization.experiment_results import read_settings
 from decentralized.visualization.report import write_report
 from decentralized.visualization.report.html_page import Commands, Picture, Report, Section, Table, Text
@@ -39,7 +38,7 @@ def publish_experiment(folder: Path, record: dict[str, Any], has_plots: bool) ->
     notes = experiment_table.list_table_notes(settings, experiment)
     csv_path, latex_path = locate_beside(path, "table.csv"), locate_beside(path, "table.tex")
     experiment_table.write_csv(csv_path, settings)
-    write_latex(latex_path, settings, notes)
+    experiment_table.write_latex(latex_path, settings, notes)
     lines = [experiment_table.format_table(settings, experiment)]
     lines += describe_harmful_workers(folder, experiment)
     lines.append(f"table: {csv_path} and {latex_path.name}")

@@ -15,11 +15,27 @@ from decentralized.storage.schema import Experiment
 from decentralized.utils.registry import AUTO, RANDOM_SCORES, get_selection_entry
 from decentralized.utils.significance import POWER, estimate_detectable
 from decentralized.utils.wording import count_noun
+from decentralized.visualization import table_formats
 from decentralized.visualization.experiment_results import RANDOM, Entry, Setting
-from decentralized.visualization.paper_table import UNKNOWN
-from decentralized.visualization.reading.run_names import phrase_flags
+from decentralized.visualization.reading.run_names import (
+    name_data_and_network,
+    number_alike,
+    phrase_flags,
+    spell_flag,
+    spell_value,
+)
 from decentralized.visualization.reading.varied_settings import spell_setting
 from decentralized.visualization.spreadsheet import write_table
+from decentralized.visualization.table_formats import (
+    LONGEST_HEADING,
+    LONGEST_VALUE,
+    UNKNOWN,
+    LatexCell,
+    LatexColumn,
+    make_column,
+    make_text,
+    name_metric,
+)
 
 FLIPPED = "flipped labels left in the training data"
 KEPT = "share of the training samples kept"
@@ -27,6 +43,9 @@ CONTROLS = {
     RANDOM: "'random' keeps as many samples, drawn at random",
     RANDOM_SCORES: "'random scores' is the same selection, with random numbers as scores",
 }
+HEADINGS = {"alpha": "alpha", "num_workers": "workers"}  # shorter than the words of legends
+
+Row = tuple[Setting, str]  # with its selection
 
 
 def format_table(settings: Sequence[Setting], experiment: Experiment) -> str:
@@ -38,9 +57,19 @@ def format_table(settings: Sequence[Setting], experiment: Experiment) -> str:
     return "\n".join(lines)
 
 
+def list_rows(settings: Sequence[Setting]) -> list[Row]:
+    """Return each setting with each of its selections."""
+    return [(setting, selection) for setting in settings for selection in setting.list_selections()]
+
+
+def list_entries(settings: Sequence[Setting]) -> list[Entry]:
+    """Return the trainings of all settings."""
+    return [entry for setting in settings for entry in setting.entries.values()]
+
+
 def list_columns(settings: Sequence[Setting]) -> list[str]:
     """Return the labels of all kinds of training."""
-    return list(dict.fromkeys(entry.label for setting in settings for entry in setting.entries.values()))
+    return list(dict.fromkeys(entry.label for entry in list_entries(settings)))
 
 
 def tabulate_settings(settings: Sequence[Setting]) -> list[list[str]]:
@@ -48,8 +77,7 @@ def tabulate_settings(settings: Sequence[Setting]) -> list[list[str]]:
     headings = {label: name_heading(settings, label) for label in list_columns(settings)}
 
     def format_cell(setting: Setting, entry: Entry) -> str:
-        has_star = any(entry.is_by_magnitude_S) and headings[entry.label].endswith("*)")
-        return format_entry(setting, entry) + (" *" if has_star else "")
+        return format_entry(setting, entry) + (" *" if has_star(headings[entry.label], entry) else "")
 
     head, *rows = tabulate_entries(settings, format_cell)
     return [[headings.get(name, name) for name in head], *rows]
@@ -57,19 +85,24 @@ def tabulate_settings(settings: Sequence[Setting]) -> list[list[str]]:
 
 def is_label_check(settings: Sequence[Setting], label: str) -> bool:
     """Return whether only the label check has removed samples, in all cells of a column."""
-    entries = [entry for setting in settings for entry in setting.entries.values() if entry.label == label]
+    entries = [entry for entry in list_entries(settings) if entry.label == label]
     return bool(entries) and all(entry.is_by_label_check for entry in entries)
 
 
 def name_heading(settings: Sequence[Setting], label: str) -> str:
     """Return the heading of a column. It says if the sign of the scores had no say, in all cells or in starred ones."""
-    entries = [entry for setting in settings for entry in setting.entries.values() if entry.label == label]
+    entries = [entry for entry in list_entries(settings) if entry.label == label]
     if is_label_check(settings, label):
         return f"label check (for {label})"
     is_by_magnitude = [flag for entry in entries for flag in entry.is_by_magnitude_S]
     if not any(is_by_magnitude):
         return label
     return f"{label} (magnitude)" if all(is_by_magnitude) else f"{label} (magnitude*)"
+
+
+def has_star(heading: str, entry: Entry) -> bool:
+    """Return whether a cell is one of those that the star in its heading refers to."""
+    return heading.endswith("*)") and any(entry.is_by_magnitude_S)
 
 
 def describe_statistics(settings: Sequence[Setting]) -> list[str]:
@@ -82,8 +115,7 @@ def describe_statistics(settings: Sequence[Setting]) -> list[str]:
         notes.append("magnitude: only the absolute scores mattered, not their signs")
     ranked = {
         entry.method
-        for setting in settings
-        for entry in setting.entries.values()
+        for entry in list_entries(settings)
         if any(pruning_sentences.INFLUENTIAL in (record.get("triage") or ()) for record in entry.records_S)
     }
     if ranked & {"if", "kfac"} and ranked - {"if", "kfac", RANDOM_SCORES}:
@@ -107,7 +139,7 @@ def tabulate_counts(settings: Sequence[Setting]) -> dict[str, list[list[str]]]:
 
 def tabulate_flipped(settings: Sequence[Setting]) -> list[list[str]]:
     """Return a table of the flipped labels that are kept; nothing without simulated noise."""
-    if not any(entry.flipped for setting in settings for entry in setting.entries.values()):
+    if not any(entry.flipped for entry in list_entries(settings)):
         return []
     return tabulate_entries(settings, lambda _, entry: f"{entry.flipped or 0:,.0f}")
 
@@ -116,11 +148,10 @@ def tabulate_entries(settings: Sequence[Setting], format_cell: Callable[[Setting
     """Return a head, and a row for each setting and selection."""
     columns = list_columns(settings)
     rows = [["setting", "selection", *columns]]
-    for setting in settings:
-        for selection in setting.list_selections():
-            entries = setting.select_entries(selection)
-            cells = [format_cell(setting, entries[name]) if name in entries else UNKNOWN for name in columns]
-            rows.append([setting.name, selection or UNKNOWN, *cells])
+    for setting, selection in list_rows(settings):
+        entries = setting.select_entries(selection)
+        cells = [format_cell(setting, entries[name]) if name in entries else UNKNOWN for name in columns]
+        rows.append([setting.name, selection or UNKNOWN, *cells])
     return rows if has_prunings(settings) else [[name, *cells] for name, _, *cells in rows]
 
 
@@ -225,12 +256,11 @@ def list_withheld(settings: Sequence[Setting]) -> list[str]:
 def spell_marks(settings: Sequence[Setting], labels: Mapping[str, str]) -> list[str]:
     """Return the verdict of the table in words, for the caption of a figure. ``labels``: new names of trainings."""
     marked_rows = []
-    for setting in settings:
-        for selection in setting.list_selections():
-            marks = {name: setting.choose_mark(entry) for name, entry in setting.select_entries(selection).items()}
-            if marked := [f"{labels.get(name, name)} ({mark})" for name, mark in marks.items() if mark]:
-                row = f"{setting.name}, selection {selection}" if len(setting.list_selections()) > 1 else setting.name
-                marked_rows.append(f"{row}: {', '.join(marked)}")
+    for setting, selection in list_rows(settings):
+        marks = {name: setting.choose_mark(entry) for name, entry in setting.select_entries(selection).items()}
+        if marked := [f"{labels.get(name, name)} ({mark})" for name, mark in marks.items() if mark]:
+            row = f"{setting.name}, selection {selection}" if len(setting.list_selections()) > 1 else setting.name
+            marked_rows.append(f"{row}: {', '.join(marked)}")
     notes = explain_marks(settings)
     if marked_rows:
         notes[0] = f"marks: {notes[0]}"
@@ -240,7 +270,7 @@ def spell_marks(settings: Sequence[Setting], labels: Mapping[str, str]) -> list[
 
 def explain_controls(settings: Sequence[Setting]) -> list[str]:
     """Return what the columns of the controls are."""
-    methods = {entry.method for setting in settings for entry in setting.entries.values()}
+    methods = {entry.method for entry in list_entries(settings)}
     meanings = [meaning for method, meaning in CONTROLS.items() if method in methods]
     return [f"controls: {'; '.join(meanings)}"] if meanings else []
 
@@ -248,7 +278,7 @@ def explain_controls(settings: Sequence[Setting]) -> list[str]:
 def explain_marks(settings: Sequence[Setting]) -> list[str]:
     """Return what the marks compare, or why there are none."""
     seeds = max(setting.seeds for setting in settings)
-    entries = [entry for setting in settings for entry in setting.entries.values()]
+    entries = list_entries(settings)
     methods = {entry.method for entry in entries}
     if not any(entry.selection and entry.method != RANDOM_SCORES for entry in entries):
         return []
@@ -337,3 +367,104 @@ def write_csv(path: Path, settings: Sequence[Setting]) -> None:
         rows.append(row)
     head = list(dict.fromkeys(name for row in rows for name in row))
     write_table(path, [head, *([row.get(name, "") for name in head] for row in rows)])
+
+
+# ---- for a paper ---------------------------------------------------------------------------------
+
+
+def write_latex(path: Path, settings: Sequence[Setting], notes: Sequence[str]) -> None:
+    """Write the table for a paper: a column for each factor that varies, and one for each training.
+
+    A factor that all rows share is stated once, in the heading. The best pruning of each row is bold. The caption and
+    the notes are comments.
+    """
+    rows = list_rows(settings)
+    factors, constants = split_factors(rows)
+    factor_columns = [make_column(heading, values) for heading, values in factors]
+    headings, statistic = name_headings(settings)
+    metrics = {setting.metric for setting in settings}
+    title = ", ".join([f"test {name_metric(metrics.pop()) if len(metrics) == 1 else 'result'}", *constants, *statistic])
+    if has_prunings(settings):
+        results = [make_results(heading, label, rows) for label, heading in headings.items()]
+    else:  # the one column of a grid needs no title above it
+        results = [[make_text(title, 2 * LONGEST_VALUE), *make_results("", next(iter(headings)), rows)[1:]]]
+        title = ""
+    size = table_formats.choose_font_size([*factor_columns, *results])
+    tabulars = table_formats.format_parts(factor_columns, results, title, size)
+    tabulars += tabulate_unequal_trainings(settings, size)
+    body = table_formats.stack_tabulars(tabulars, size)
+    subject = name_data_and_network([entry.stages[0] for entry in list_entries(settings)])
+    comments = [subject, describe_table(settings), "bold: the best pruned mean" if title else "", *notes]
+    table_formats.write_latex_file(path, body, [comment for comment in comments if comment])
+
+
+def tabulate_unequal_trainings(settings: Sequence[Setting], size: int) -> list[str]:
+    """Return further tables with what the settings differ in besides the factors, such as the defaults of networks."""
+    if not settings[0].training:
+        return []
+    by_flags = {phrase_flags(setting.flags): setting.training for setting in settings}
+    names = [make_column("setting", list(by_flags))]
+    columns = [
+        make_column(spell_flag(name), [spell_value(name, training[name]) for training in by_flags.values()])
+        for name in settings[0].training
+    ]
+    return table_formats.format_parts(names, columns, "", size)
+
+
+def split_factors(rows: Sequence[Row]) -> tuple[list[tuple[str, list[str]]], list[str]]:
+    """Return the heading and the values of each factor that varies, and a phrase for each of the others."""
+    factors = []  # the heading, the values, and the phrase for the first value
+    for flag in dict.fromkeys(flag for setting, _ in rows for flag in setting.flags):
+        typed = [setting.flags.get(flag, UNKNOWN) for setting, _ in rows]
+        values = number_alike([spell_value(flag, value) for value in typed], typed)
+        factors.append((HEADINGS.get(flag, spell_flag(flag)), values, phrase_flags({flag: typed[0]})))
+    first, first_selection = rows[0]
+    shares = [pruning_sentences.format_share(setting.share) for setting, _ in rows]
+    factors.append(("kept", shares, pruning_sentences.describe_kept(first.share) if first.share != 1 else ""))
+    selections = [selection or UNKNOWN for _, selection in rows]
+    factors.append(("selection", selections, first_selection and f"selection: {first_selection}"))
+    factors.append(("metric", [name_metric(setting.metric) for setting, _ in rows], ""))
+    varied = [(heading, values) for heading, values, _ in factors if len(set(values)) > 1]
+    return varied, [phrase for _, values, phrase in factors if phrase and len(set(values)) == 1]
+
+
+def name_headings(settings: Sequence[Setting]) -> tuple[dict[str, str], list[str]]:
+    """Return the heading of each training by its label, and a phrase for what those of all methods would repeat."""
+    headings = {label: name_heading(settings, label) for label in list_columns(settings)}
+    entries = list_entries(settings)
+    methods = [entry for entry in entries if entry.selection and entry.method != RANDOM_SCORES]
+    if methods and all(all(entry.is_by_magnitude_S) and not entry.is_by_label_check for entry in methods):
+        return {label: label for label in headings}, ["by the magnitude of the scores"]
+    return headings, []
+
+
+def make_results(heading: str, label: str, rows: Sequence[Row]) -> LatexColumn:
+    """Return the column of one kind of training."""
+    column = [make_text(heading, LONGEST_HEADING)]
+    for setting, selection in rows:
+        entries = setting.select_entries(selection)
+        if label not in entries:
+            column.append(make_text(UNKNOWN, 1))
+            continue
+        column.append(make_result(setting, entries[label], heading, label in find_best(setting, entries)))
+    return column
+
+
+def make_result(setting: Setting, entry: Entry, heading: str, is_best: bool) -> LatexCell:
+    """Return the mean and the deviation without their unit, and the marks."""
+    if not math.isfinite(entry.mean):
+        return make_text("not finite", LONGEST_VALUE)
+    mean = setting.metric.format(entry.mean, with_unit=False).removesuffix(" %")
+    text = sentences.format_value(setting.metric, entry.mean, entry.deviation)
+    deviation = "" if entry.deviation is None else text.rpartition(" ± ")[2]
+    marks = setting.choose_mark(entry) + ("*" if has_star(heading, entry) else "")
+    return table_formats.make_number(mean, deviation, marks, is_best)
+
+
+def find_best(setting: Setting, entries: Mapping[str, Entry]) -> list[str]:
+    """Return the prunings with the best mean, as far as the table shows it."""
+    means = {name: entry.mean for name, entry in entries.items() if entry.is_pruned and math.isfinite(entry.mean)}
+    if setting.is_guessing or setting.has_picked_checks or not means:
+        return []
+    best = max(means.values()) if setting.metric.higher_is_better else min(means.values())
+    return [name for name, mean in means.items() if setting.metric.format(mean) == setting.metric.format(best)]

@@ -1,9 +1,10 @@
-"""Tables of runs for a terminal, a spreadsheet and a page."""
+"""The table of runs: its columns and their cells, for a terminal, a spreadsheet, a page and a paper."""
 
 from __future__ import annotations
 
 import difflib
 import math
+import re
 import shutil
 import textwrap
 from collections.abc import Callable, Iterable, Sequence
@@ -13,10 +14,9 @@ from decentralized.storage.folder_reader import RunFolder
 from decentralized.storage.pruning_sentences import spell_method
 from decentralized.storage.run_files import PathLike
 from decentralized.storage.run_result import Metric, spell_metric
-from decentralized.storage.sentences import align_columns, format_value
+from decentralized.storage.sentences import format_value
 from decentralized.utils.errors import UsageError
 from decentralized.utils.wording import count_noun
-from decentralized.visualization.drawing.fonts import measure_text
 from decentralized.visualization.drawing.measures import bytes_text, setting_text
 from decentralized.visualization.reading.run_names import (
     PATHS,
@@ -25,6 +25,7 @@ from decentralized.visualization.reading.run_names import (
     name_data,
     name_rows,
     phrase_settings,
+    spell_flag,
     spell_settings,
 )
 from decentralized.visualization.reading.run_rows import FIGURES, Row, find_best, group_comparable
@@ -32,16 +33,23 @@ from decentralized.visualization.reading.stage_groups import add_progress
 from decentralized.visualization.reading.varied_settings import (
     OF_PRUNING,
     choose_settings,
+    find_alike,
     list_left_out,
     spell_setting,
 )
 from decentralized.visualization.report.html_page import Cell, Picture, Report, Section, Table, Text, address, write
 from decentralized.visualization.spreadsheet import write_table
+from decentralized.visualization.table_formats import (
+    UNKNOWN,
+    Column,
+    format_text,
+    measure_table,
+    name_metric,
+    write_markup,
+)
 
 USUAL_WIDTH = 100  # letters of a line, where the output is no terminal
-NARROWEST = 14  # letters of a column that is wrapped
-GAP = 2  # letters between the columns of align_columns
-Column = list[str]  # its heading, and then a text for each run
+DIGITS = 4  # significant ones of the largest result in a paper; accuracies have two decimals of a percentage
 
 
 def read_columns(rows: Sequence[Row], names: Sequence[str]) -> list[str]:
@@ -121,14 +129,14 @@ def table(rows: Sequence[Row], columns: Sequence[str] | None = None) -> str:
     further columns as fit the terminal.
     """
     if columns:
-        return _align([spell_column(rows, column) for column in read_columns(rows, columns)])
+        return format_text([spell_column(rows, column) for column in read_columns(rows, columns)])
     width = shutil.get_terminal_size((USUAL_WIDTH, 24)).columns
     settings = choose_settings(rows)
     shown = _spell_main_columns(rows, settings, width)
     left_out = []
     for detail in _list_details(rows):
         column = spell_column(rows, detail)
-        if _measure_table([*shown, column]) <= width:
+        if measure_table([*shown, column]) <= width:
             shown.append(column)
         else:
             left_out.append(detail)
@@ -139,7 +147,7 @@ def table(rows: Sequence[Row], columns: Sequence[str] | None = None) -> str:
     if left_out:
         notes.append(f"Left out: {', '.join(left_out)}. --columns chooses; --csv and --html have all.")
     lines = [line for note in notes for line in textwrap.wrap(note, width, break_on_hyphens=False)]
-    return "\n".join([_align(shown, width), *lines])
+    return "\n".join([format_text(shown, width), *lines])
 
 
 def _spell_main_columns(rows: Sequence[Row], settings: Sequence[str], width: int) -> list[Column]:
@@ -151,37 +159,10 @@ def _spell_main_columns(rows: Sequence[Row], settings: Sequence[str], width: int
         return [["run", *name_rows(rows)], result]
     columns = [*names, *(spell_column(rows, name) for name in settings), result]
     of_training = [name for name in settings if name not in OF_PRUNING]
-    if _measure_table(columns) <= width or not of_training:
+    if measure_table(columns) <= width or not of_training:
         return columns
     of_pruning = [spell_column(rows, name) for name in settings if name in OF_PRUNING]
     return [*names, ["settings", *phrase_settings(rows, of_training)], *of_pruning, result]
-
-
-def _measure_column(column: Column) -> int:
-    return max(map(measure_text, column))
-
-
-def _measure_table(columns: Sequence[Column]) -> int:
-    return sum(map(_measure_column, columns)) + GAP * (len(columns) - 1)
-
-
-def _align(columns: Sequence[Column], width: float = math.inf) -> str:
-    """Return columns side by side. Where they exceed the width, the texts of the widest ones go on in further lines."""
-    widths = [_measure_column(column) for column in columns]
-    excess = _measure_table(columns) - width
-    while excess > 0 and max(widths) > NARROWEST:
-        widths[widths.index(max(widths))] -= 1
-        excess -= 1
-    wrapped = [[_wrap(text, room) for text in column] for column, room in zip(columns, widths, strict=True)]
-    return align_columns(list(zip(*wrapped, strict=True)), is_left=True)
-
-
-def _wrap(text: str, width: int) -> str:
-    """Return a text as lines of this width, of which the later ones are indented."""
-    if measure_text(text) <= width:
-        return text
-    letters = width if measure_text(text) <= len(text) else width // 2  # letters of East Asia are twice as wide
-    return textwrap.fill(text, letters, subsequent_indent=" ", break_on_hyphens=False)
 
 
 def write_csv(path: PathLike, rows: Sequence[Row]) -> None:
@@ -212,20 +193,20 @@ def write_index(
         columns = ["run", *default_columns]
         column_texts = [["run", *names], *(spell_column(rows, column) for column in default_columns)]
     headings, *row_texts = zip(*column_texts, strict=True)
-    best_rows = find_best(rows) if "result" in columns else []
+    is_best = _mark_best(rows, columns)
     link_column = "run" if "run" in columns else columns[0]
 
     lines = []
-    for row, texts in zip(rows, row_texts, strict=True):
+    for row, texts, has_star in zip(rows, row_texts, is_best, strict=True):
         report = RunFolder(row.folder).report_path
         links = {link_column: address(report, Path(path))} if report.is_file() else {}
-        lines.append(_make_cells(row, columns, texts, links, is_best=_is_among(row, best_rows)))
+        lines.append(_make_cells(row, columns, texts, links, is_best=has_star))
 
     place = "a name" if link_column == "run" else "the first column"
     count = count_noun(len(rows), "run")
     introduction = [Text(f"{count} in {title}; click on a heading to sort, on {place} to open the report.")]
-    if best_rows:
-        introduction.append(Text(_explain_stars(rows, names, best_rows)))
+    if any(is_best):
+        introduction.append(Text(_explain_stars(rows, names, is_best)))
     sections = [Section("Runs", [Table("All runs", list(headings), lines)])]
     if picture is not None:
         sections.append(Section("Plot", [Picture(picture, "Results of the runs by their settings")]))
@@ -247,17 +228,18 @@ def _make_cells(
     return cells
 
 
-def _explain_stars(rows: Sequence[Row], names: Sequence[str], best_rows: Sequence[Row]) -> str:
+def _explain_stars(rows: Sequence[Row], names: Sequence[str], is_best: Sequence[bool]) -> str:
     """Return the sentence that says what a star means. It names the best runs if all runs are comparable."""
     if len(group_comparable(rows)) > 1:
         return "★ marks the best among runs with the same data and metric."
-    winners = [f"{name} ({_result(row)})" for row, name in zip(rows, names, strict=True) if _is_among(row, best_rows)]
+    winners = [f"{name} ({_result(row)})" for row, name, has_star in zip(rows, names, is_best, strict=True) if has_star]
     return f"★ marks the best: {'; '.join(winners[:3])}."
 
 
-def _is_among(row: Row, rows: Sequence[Row]) -> bool:
-    """Return whether this very row, and not only an equal one, is among the rows."""
-    return any(row is other for other in rows)
+def _mark_best(rows: Sequence[Row], columns: Sequence[str]) -> list[bool]:
+    """Return for each run whether it is marked as the best. None is where the columns lack the result."""
+    best_rows = find_best(rows) if "result" in columns else []
+    return [any(row is best for best in best_rows) for row in rows]  # this very row, and not only an equal one
 
 
 def _label_row(row: Row, name: str) -> str:
@@ -271,3 +253,88 @@ def _list_page_columns(rows: Sequence[Row]) -> list[str]:
     """Return the default columns of a page: the settings that differ, the results, and those of the machine."""
     settings = choose_settings(rows)
     return [*settings, "result", *_list_details(rows), *list_left_out(rows, settings)]
+
+
+# ---- for a paper ---------------------------------------------------------------------------------
+
+
+def write_paper_table(path: Path, rows: Sequence[Row], columns: Sequence[str] | None = None) -> Path:
+    """Write a table of runs, with mean and deviation of the metric over seeds; the best on the same data in bold.
+
+    ``columns``: names as for --columns; by default those that tell the runs apart. The suffix of the path decides on
+    the format. Raises UsageError where it is neither .tex nor .md.
+    """
+    if path.suffix.lower() not in (".tex", ".md"):
+        raise UsageError(f"--table {path}: give the name of a .tex (LaTeX) or .md (Markdown) file")
+    shown = _list_paper_columns(rows, columns)
+    write_markup(path, [_spell_paper_column(rows, column) for column in shown], _mark_best(rows, shown))
+    return path
+
+
+def list_notes(rows: Sequence[Row], columns: Sequence[str] | None = None) -> list[str]:
+    """Return lines for the author of a table: which data the numbered names mean, and which settings it leaves out."""
+    shown, notes = _list_paper_columns(rows, columns), dict[str, str]()
+    for name, row in zip(name_data(rows), rows, strict=True):
+        if "data" in shown and re.search(r" \(\d+\)$", name):
+            notes.setdefault(name, f"{name} is {row.source[1] or row.source[0]}, as in the run {row.name}")
+    lines = sorted(notes.values())
+    if not columns and (left_out := list_left_out(rows, shown)):
+        lines.append(f"Left out, though the runs differ in them: {', '.join(left_out)}.")
+        lines.append(f"--columns chooses; this table has --columns {' '.join(shown)}")
+    return lines
+
+
+def choose_columns(rows: Sequence[Row]) -> list[str]:
+    """Return the default columns for a paper: the settings that differ, and the result.
+
+    Names are there where a user gave them all, or where no setting tells two rows apart.
+    """
+    columns = choose_settings(rows)
+    if all(map(get_given_name, rows)) or any(find_alike(rows, columns)):
+        columns.insert(0, "run_name")
+    elif not columns:  # a single run
+        columns.append("data")
+    columns.append("result")
+    if any(len(row.values) > 1 for row in rows):
+        columns.append("seeds")
+    return columns
+
+
+def _list_paper_columns(rows: Sequence[Row], columns: Sequence[str] | None) -> list[str]:
+    return read_columns(rows, columns) if columns else choose_columns(rows)
+
+
+def _spell_paper_column(rows: Sequence[Row], column: str) -> Column:
+    """Return a column with words in the place of flags, and a heading that begins with a capital."""
+    if column == "result":
+        heading, *texts = _spell_paper_results(rows)
+    elif column in ("run", "run_name", "data", *FIGURES):
+        heading, *texts = spell_column(rows, column)
+    else:
+        heading, texts = spell_flag(column), spell_settings(rows, column)
+    if heading[:1].isascii():
+        heading = heading[:1].upper() + heading[1:]
+    return [heading, *texts]
+
+
+def _spell_paper_results(rows: Sequence[Row]) -> list[str]:
+    """Return the heading of the results, and then each; with its metric where these differ."""
+    headings = [name_metric(Metric(**row.metric)) if row.values else "" for row in rows]
+    alike = {id(row): group for group in group_comparable(rows) for row in group}
+    texts = [_spell_paper_result(row, alike.get(id(row), ())) for row in rows]
+    if len(different := set(filter(None, headings))) == 1:
+        return [f"test {different.pop()}", *texts]
+    pairs = zip(headings, texts, strict=True)
+    return ["test result", *(f"{name}: {text}" if name else text for name, text in pairs)]
+
+
+def _spell_paper_result(row: Row, alike: Sequence[Row]) -> str:
+    """Return mean and deviation, with as many decimals as the rows of the same data and metric have."""
+    if math.isnan(row.mean):
+        return row.progress or UNKNOWN
+    factor, decimals = (100, 2) if Metric(**row.metric).is_share else (1, 0)
+    if factor == 1:
+        largest = max((abs(one.mean) for one in alike if math.isfinite(one.mean)), default=0) or 1
+        decimals = max(0, DIGITS - 1 - math.floor(math.log10(largest)))
+    spread = "" if math.isnan(row.deviation) else f" ± {factor * row.deviation:.{decimals}f}"
+    return add_progress(f"{factor * row.mean:.{decimals}f}{spread}", row.progress)

@@ -17,12 +17,17 @@ from decentralized.utils.config.parser import Parser
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.command import command, leave
 from decentralized.visualization.drawing.measures import setting_text
-from decentralized.visualization.paper_table import list_notes, write_paper_table
 from decentralized.visualization.reading.run_names import spell_settings
-from decentralized.visualization.reading.run_rows import Row, differing, find_best, find_runs
-from decentralized.visualization.run_table import read_columns, table, unknown_column, write_csv, write_index
-
-__all__ = ["Row", "chosen", "differing", "find_best", "find_runs", "main", "sorted_by", "table", "write_index"]
+from decentralized.visualization.reading.run_rows import Row, find_runs
+from decentralized.visualization.run_table import (
+    list_notes,
+    read_columns,
+    table,
+    unknown_column,
+    write_csv,
+    write_index,
+    write_paper_table,
+)
 
 EXAMPLES = """
 examples:

@@ -31,6 +31,7 @@ from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.errors import UsageError
 from decentralized.utils.user_code import format_options, parse_options
 from decentralized.visualization import runs, samples
+from decentralized.visualization.reading.run_rows import differing
 from decentralized.visualization.report import write_report
 from tests import ROOT
 from tests.command import LONGER, arguments, load, prune, refused, same_tensors, train, train_until_killed
@@ -341,6 +342,6 @@ def test_a_grid_varies_an_option_of_the_runs_that_take_it(tmp_path, capsys):
     assert grid.main([*flags, "beta=0.1", "0.3", "--option", "beta=0.30"]) == 0
     rows = runs.find_runs(tmp_path / "run")
     assert [row.config.get("beta") for row in rows] == [None, 0.1, 0.3] and len({row.name for row in rows}) == 3
-    assert "beta" in runs.differing(rows) and runs.chosen(rows, ["beta=0.3"]) == rows[2:]
+    assert "beta" in differing(rows) and runs.chosen(rows, ["beta=0.3"]) == rows[2:]
     capsys.readouterr()
     assert "Did you mean 'beta'?" in refused(capsys, grid.main([*flags, "betta=0.1", "0.3"]))

@@ -13,10 +13,9 @@ from decentralized.storage.run_result import Metric
 from decentralized.visualization import plot_command
 from decentralized.visualization.drawing.picture import Picture
 from decentralized.visualization.experiment_figures import describe_verdicts, draw_experiment, list_notes
-from decentralized.visualization.experiment_latex import write_latex
 from decentralized.visualization.experiment_page import make_report
 from decentralized.visualization.experiment_results import ALL, read_settings
-from decentralized.visualization.experiment_table import format_table, write_csv
+from decentralized.visualization.experiment_table import format_table, write_csv, write_latex
 from decentralized.visualization.report import write_report
 from tests.visualization.test_stage_losses import draw, make_stage, read_legend  # noqa: F401
 

@@ -10,8 +10,10 @@ from pathlib import Path
 import pytest
 
 from decentralized.utils.errors import UsageError
-from decentralized.visualization.paper_table import LATEX, escape_latex, escape_markdown, list_notes, write_paper_table
-from decentralized.visualization.runs import Row, find_best, sorted_by
+from decentralized.visualization.reading.run_rows import Row, find_best
+from decentralized.visualization.run_table import list_notes, write_paper_table
+from decentralized.visualization.runs import sorted_by
+from decentralized.visualization.table_formats import LATEX, escape_latex, escape_markdown
 
 NASTY = "a_b & 50% $x$ #1 {y} \\z ~ ^ | <b> *c* `d` [e] --lr"
 ACCURACY = {"name": "accuracy", "unit": "", "higher_is_better": True}

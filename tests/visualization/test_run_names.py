@@ -6,10 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from decentralized.visualization.paper_columns import choose_columns
 from decentralized.visualization.reading.run_names import name_rows
 from decentralized.visualization.reading.run_rows import Row
-from decentralized.visualization.run_table import table
+from decentralized.visualization.run_table import choose_columns, table
 
 ACCURACY = {"name": "accuracy", "unit": "", "higher_is_better": True}
 FOLDER = "digits_mlp_ring8_dirichlet0.1_epochs10_seed0"

@@ -15,8 +15,10 @@ from matplotlib.figure import Figure
 from decentralized import main, main_pruned
 from decentralized.storage.run_files import read_json, write_json
 from decentralized.visualization.drawing.style import save
+from decentralized.visualization.reading.run_rows import differing, find_best, find_runs
 from decentralized.visualization.report import write_report
-from decentralized.visualization.runs import differing, find_best, find_runs, main as command, sorted_by, write_index
+from decentralized.visualization.run_table import write_index
+from decentralized.visualization.runs import main as command, sorted_by
 from tests.visualization.report.test_report import Page
 
 WORDS = "--model mlp --num_workers 4 --max_train 400 --val_fraction 0.2 --quiet".split()
