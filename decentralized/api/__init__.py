@@ -15,7 +15,7 @@ from torch import nn
 from decentralized.api import user_network
 from decentralized.api.behaviour import record_behaviour
 from decentralized.api.call_scope import enter_call
-from decentralized.api.changed_code import check_same_code, choose_run, has_own_code, is_own_code
+from decentralized.api.changed_code import check_same_model, choose_run, has_own_code, is_own_code, write_answers
 from decentralized.api.checked_array import is_array, save_checked, take_checked_column
 from decentralized.api.correction_table import save_corrections
 from decentralized.api.experiment_object import Experiment, find_experiment
@@ -32,7 +32,6 @@ from decentralized.api.keywords import make_arguments
 from decentralized.api.module_inputs import find_start_reading, fit_inputs
 from decentralized.api.own_ideas import register_ideas, reopen_ideas
 from decentralized.api.run_object import Run
-from decentralized.api.stored_answers import check_answers, find_answering_stage, read_answers, write_answers
 from decentralized.api.user_graph import match_owners, register_graph, reopen_graph
 from decentralized.communication.graph_objects import count_dimensions
 from decentralized.data.core.arrays import Arrays, ReadOptions
@@ -366,12 +365,12 @@ def read_reading(run: Run) -> Mapping[str, Any]:
 
 def reopen_same_network(run: Run, model: Any) -> None:
     """Register the network of a run again. Raises UsageError where it behaves otherwise than it did, and then leaves
-    what was registered. A run without recorded answers can be compared only where its data are here."""
+    what was registered."""
     name, before = run.config["model"], NETWORKS.get(run.config["model"])
     user_network.reopen_network(name, model, run.folder, run.record.get("versions", {}))
     stage = (run.seeds or [run])[0].stage
     try:
-        check_same_code(stage) if read_answers(find_answering_stage(stage)) is None else check_answers(stage)
+        check_same_model(stage)
     except UsageError:
         del NETWORKS[name]
         if before is not None:

@@ -1,5 +1,8 @@
-"""Measure what a job does: its network at the start, its inputs, its plans and its first rounds. A run with a
-program's own code records these figures when it begins, and is recognized by them.
+"""Measure what a program's code does, as figures that changed_code.py compares with those of a stored run.
+
+A run with a program's own code records the figures of its job when it begins: its network at the start, its inputs, its
+plans and its first rounds. When it has ended, it records the answers of its model for a few made-up inputs. A run that
+an older version or a command began has neither, and is recognized by its identity, its graph and its losses.
 
 The keys say what a figure is of, as messages name it. Whoever changes how one is computed gives it another key: a
 figure that a run lacks is not compared.
@@ -14,7 +17,8 @@ import dataclasses
 import itertools
 import math
 import warnings
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
+from pathlib import Path
 from typing import Any
 
 import numpy as np
@@ -24,21 +28,31 @@ from torch import Tensor
 
 from decentralized.api.inputs.sample_records import keep_random_state
 from decentralized.api.sketches import Figure, digest_exactly, sketch_numbers
+from decentralized.communication.topology import Topology
+from decentralized.storage.folder_reader import RunFolder
+from decentralized.storage.run_files import read_metrics
 from decentralized.training.core.prepared_job import Job
+from decentralized.training.prediction.trained_model import TrainedModel, avoid_fused_attention
 from decentralized.training.protocols import Protocol, load_protocol
+from decentralized.training.storage.same_run import NUDGE, TINY_LOSS
 from decentralized.workers.evaluation import compute_outputs, evenly_spread
 from decentralized.workers.worker_vision import Fleet
 
 RECORD = "behaviour"  # its key in the record of a run
 WEIGHTS = "the initial weights"
+DATA = "the data"
+START, FIRST = "the loss at the start", "the first evaluation"
+IDENTITY = {"data": DATA, "shards": "the shards", "frozen": "the frozen weights"}
 ROUNDS, STEPS = 3, 2  # that are trained, and local steps of each
 PLANS = 64  # first rounds whose plans count, and as many over the whole run
 SAMPLES, MOST_OUTPUTS = 64, 1 << 22  # for which the network is asked
-NUDGE = 1e-6  # share by which weights are changed to see what rounding does to a training
+MADE_UP_SAMPLES, MADE_UP_TEXTS = 8, 2  # that a finished model answers
+FEW_STEPS, SMALL_SHARE = 32, 0.1  # a run is trained again up to its first evaluation where that takes one of these
 # Shares that rounding may change: of numbers that are merely made, of a pass through a network, and of training
 MADE = 1e-5
 COMPUTED = 1e-4
 TRAINED = 1e-2
+ANSWERED = 1e-3  # of the answers of a finished model
 COARSE = 3e-2  # at least, of what is computed with fewer digits than float32 has
 
 
@@ -180,4 +194,68 @@ def sketch_rounds(job: Job) -> dict[str, Figure]:
         moved_K, left = sketch_rows(job, fleet.rows_RD) - start_K, STEPS
         figures[f"the weights after round {r}"] = Figure(moved_K, widen_share(job, TRAINED), of_weights)
     del vars(fleet)["step"]  # which would keep the rows in memory while the run trains
+    return figures
+
+
+def compute_answers(trained: TrainedModel) -> Figure:
+    """Return the figure of a network's outputs for inputs that follow from their shape alone."""
+    shape, draws = trained.input_shape, np.random.RandomState(0)
+    if len(shape) == 1:
+        inputs = torch.from_numpy(draws.randint(2, size=(MADE_UP_TEXTS, *shape))).long()  # tokens of every vocabulary
+    elif "form" in trained.reading:  # any of them may be an id
+        inputs = torch.from_numpy(draws.randint(2, size=(MADE_UP_SAMPLES, *shape))).float()
+    else:
+        sizes = np.geomspace(0.5, 4, MADE_UP_SAMPLES)  # beside 1, that of scaled samples
+        sizes = sizes.reshape(-1, *(1,) * len(shape))
+        inputs = torch.from_numpy(sizes * draws.standard_normal((MADE_UP_SAMPLES, *shape))).float()
+    if len(shape) == 2:
+        inputs[..., -1] = 1.0  # no step is padding
+    with leave_no_trace(), avoid_fused_attention(), torch.no_grad(), torch.autocast("cpu", enabled=False):
+        torch.default_generator.manual_seed(0)
+        return Figure(sketch_numbers([trained.network(inputs)]), ANSWERED)
+
+
+# ---- what every run records ----------------------------------------------------------------------
+
+
+def sketch_setup(identity: Mapping[str, Any], topology: Topology) -> dict[str, Figure]:
+    """Return the figures of what a run, stored or not, is made of."""
+    figures = {name: digest_exactly(identity.get(part)) for part, name in IDENTITY.items() if identity}
+    return figures | {"the graph": Figure(sketch_numbers(map(list_numbers, topology.matrices)), MADE)}
+
+
+def read_first_evaluations(stage: Path) -> list[dict[str, Any]]:
+    """Return the first two evaluations of a stored run, as far as it has them."""
+    return read_metrics(stage)[:2] if RunFolder(stage).has_metrics else []
+
+
+def read_first_losses(stage: Path) -> dict[str, np.ndarray]:
+    """Return the figures of the first evaluations of a stored run."""
+    lines = read_first_evaluations(stage)
+    keys = {START: ["consensus_val_loss"], FIRST: ["consensus_val_loss", "consensus_distance"]}
+    found = {name: [line.get(key) for key in keys[name]] for name, line in zip(keys, lines, strict=False)}
+    return {name: take_logarithms(values) for name, values in found.items() if None not in values}
+
+
+def take_logarithms(values: list[Any]) -> np.ndarray:
+    """Return numbers whose differences are shares of these values, however unlike they are in size."""
+    return np.log(np.abs(values) + TINY_LOSS)
+
+
+def measure_first_losses(job: Job, stage: Path, is_nudged: bool) -> dict[str, Figure]:
+    """Return the same of a job: the second evaluation only where it is soon reached, and is not the end of the run."""
+    job, protocol = copy_job(job, is_nudged), load_protocol(job.config)
+    fleet = make_whole_fleet(job)
+    lines = read_first_evaluations(stage)
+
+    def make_figure(share: float, *further: float) -> Figure:
+        loss = fleet.evaluate(job.samples, job.val_ids, protocol.model(fleet))["loss"].item()
+        return Figure(take_logarithms([loss, *further]), MADE, widen_share(job, share))
+
+    figures = {START: make_figure(COMPUTED)}
+    rounds, done = protocol.rounds(job), lines[1]["round"] if len(lines) > 1 else 0
+    if 0 < done < rounds and done / rounds <= max(SMALL_SHARE, FEW_STEPS / job.total_steps):
+        for _ in itertools.islice(protocol.run(fleet, job), done):
+            pass
+        figures[FIRST] = make_figure(TRAINED, fleet.consensus_distance().item())
     return figures

@@ -1,5 +1,9 @@
-"""Notice that a program's own code behaves otherwise than when a stored run was trained, and find the folder of the run
-that it would train. Names of runs follow from code as far as it can be read; this compares what it does."""
+"""Decide whether a program's own code behaves otherwise than when a stored run was trained, and find the folder of the
+run that it would train. behaviour.py measures the figures that are compared.
+
+Names of runs follow from code as far as it can be read (modules/code_digest.py); this compares what it does. Neither
+replaces the other: a name misses what the code reads from outside, and a trial misses what acts only late in training.
+"""
 
 from __future__ import annotations
 
@@ -15,23 +19,15 @@ from typing import Any
 
 import numpy as np
 
-from decentralized.api import usual_records
-from decentralized.api.behaviour import (
-    COMPUTED,
-    RECORD,
-    WEIGHTS,
-    leave_no_trace,
-    measure_behaviour,
-    sketch_weights,
-    widen_share,
-)
+from decentralized.api import behaviour
+from decentralized.api.behaviour import RECORD, WEIGHTS, leave_no_trace
 from decentralized.api.sketches import Figure, parse_values
-from decentralized.api.stored_answers import find_first_stage, has_other_answers
 from decentralized.communication.topology import Topology
 from decentralized.storage.folder_reader import RunFolder
-from decentralized.storage.run_files import read_json, read_predictions
+from decentralized.storage.run_files import read_json, read_predictions, write_json
+from decentralized.storage.tensor_files import read_tensor_file
 from decentralized.training.core.prepared_job import Job
-from decentralized.training.prediction.trained_model import open_model
+from decentralized.training.prediction.trained_model import TrainedModel, open_model
 from decentralized.training.protocols import check_algorithm
 from decentralized.training.setup.build import build, change_length
 from decentralized.training.setup.memory_check import check_memory
@@ -42,6 +38,7 @@ from decentralized.utils import registry
 from decentralized.utils.args import Config
 from decentralized.utils.config.parser import parse
 from decentralized.utils.config.pruning_flags import PruningConfig
+from decentralized.utils.digest import digest_json
 from decentralized.utils.errors import UsageError, in_short
 from decentralized.utils.process.progress import say
 from decentralized.utils.user_code import is_own
@@ -119,6 +116,15 @@ def find_change_in_folder(config: Config, measured: dict[str, Figures]) -> str |
     return next(filter(None, (find_change(config, stage.path, measured) for stage in stages)), None)
 
 
+def check_same_model(stage: Path) -> None:
+    """Raise UsageError where the network of a stage behaves otherwise than it did. A run without recorded answers can
+    be compared only where its data are here."""
+    if read_answers(find_answering_stage(stage)) is None:
+        check_same_code(stage)
+    else:
+        check_answers(stage)
+
+
 def check_same_code(stage: Path) -> None:
     """Raise UsageError where today's code would not train the run in a stage, or the one that it was pruned from."""
     first = find_first_stage(stage)
@@ -182,7 +188,7 @@ def compare_run(config: Config, stage: Path, record: dict[str, Any], measured: d
     for name, figure in figures.items():
         if name not in stored_figures or figure.is_near(stored_figures[name]):
             continue
-        if name == usual_records.DATA and not is_own_code(config, "dataset_name"):
+        if name == behaviour.DATA and not is_own_code(config, "dataset_name"):
             return None  # other files are refused, as in every run
         if figure.is_exact or is_beyond_chance(name, stored_figures[name], figures, measure(is_nudged=True)):
             return f"a difference in {name}"
@@ -198,7 +204,7 @@ def compare_run(config: Config, stage: Path, record: dict[str, Any], measured: d
 def _has_other_predictions(job: Job, stage: Path) -> bool:
     """Return whether the stored weights give another test loss, or other outputs, in today's network."""
     with try_code():
-        has_other_loss = has_other_test_loss(job, stage, widen_share(job, COMPUTED))
+        has_other_loss = has_other_test_loss(job, stage, behaviour.widen_share(job, behaviour.COMPUTED))
     return has_other_loss or has_other_answers(stage)
 
 
@@ -225,10 +231,10 @@ def read_figures(stage: Path, record: dict[str, Any]) -> dict[str, np.ndarray]:
     """Return the figures of the beginning of a stored run. Raises UsageError where its files are damaged."""
     try:
         topology = Topology.from_json(read_json(RunFolder(stage).topology_path))
-        setup = usual_records.sketch_setup(record.get("identity") or {}, topology)
+        setup = behaviour.sketch_setup(record.get("identity") or {}, topology)
         found = {name: figure.values for name, figure in setup.items()}
         if RECORD not in record:
-            return found | usual_records.read_first_losses(stage)
+            return found | behaviour.read_first_losses(stage)
         if not all(length > 0 for length in (record[RECORD]["epochs"], *record[RECORD]["restarts"])):
             raise ValueError
         return found | {name: parse_values(line) for name, line in record[RECORD]["figures"].items()}
@@ -239,11 +245,12 @@ def read_figures(stage: Path, record: dict[str, Any]) -> dict[str, np.ndarray]:
 def measure_figures(job: Job, stage: Path, length: list[Any] | None, is_nudged: bool) -> Figures:
     """Return those figures of today's job that a stored run has. ``length``: the epochs and restarts with which it
     recorded its behaviour, if it did."""
-    figures = usual_records.sketch_setup(job.identity, job.topology)
+    figures = behaviour.sketch_setup(job.identity, job.topology)
     with try_code():
         if length:
-            return figures | measure_behaviour(change_length(job, length[0], tuple(length[1])), is_nudged)
-        return figures | {WEIGHTS: sketch_weights(job)} | usual_records.measure_first_losses(job, stage, is_nudged)
+            return figures | behaviour.measure_behaviour(change_length(job, length[0], tuple(length[1])), is_nudged)
+        figures[WEIGHTS] = behaviour.sketch_weights(job)
+        return figures | behaviour.measure_first_losses(job, stage, is_nudged)
 
 
 @contextlib.contextmanager
@@ -253,3 +260,65 @@ def try_code() -> Iterator[None]:
         yield
     except Exception as error:
         raise TrialFailed(in_short(error, 100)) from error
+
+
+# ---- the answers of a model ----------------------------------------------------------------------
+
+
+def identify_model(stage: Path) -> str:
+    """Return a digest of the model of a stage, whose description holds one of its weights."""
+    return digest_json(read_tensor_file(RunFolder(stage).model_path, lambda _: False)[1])
+
+
+def write_answers(stage: Path) -> None:
+    """Record the answers of the model that was just trained in a stage. By these a change of the network's code is
+    noticed without the data, before it is applied to the old weights."""
+    with contextlib.suppress(Exception), leave_no_trace():  # a network need not take made-up inputs
+        answers = behaviour.compute_answers(open_model(RunFolder(stage).model_path)).format_values()
+        write_json(RunFolder(stage).answers_path, {"model": identify_model(stage), "answers": answers})
+
+
+def read_answers(stage: Path) -> np.ndarray | None:
+    """Return the recorded answers, or None where there are none of the model that the stage holds now."""
+    try:
+        record = read_json(RunFolder(stage).answers_path)
+        return parse_values(record["answers"]) if record["model"] == identify_model(stage) else None
+    except (OSError, ValueError, KeyError, AttributeError):
+        return None
+
+
+def has_other_answers(stage: Path, trained: TrainedModel | None = None) -> bool:
+    """Return whether the model of a stage answers otherwise than it did. ``trained``: it, if it is open."""
+    if (then := read_answers(stage)) is None:
+        return False
+    with leave_no_trace():
+        trained = trained or open_model(RunFolder(stage).model_path)
+    try:
+        return not behaviour.compute_answers(trained).is_near(then)
+    except Exception:  # it took these inputs when it was trained
+        return True
+
+
+def check_answers(stage: Path, trained: TrainedModel | None = None) -> None:
+    """Raise UsageError where the model of a stage answers otherwise than it did."""
+    first = find_answering_stage(stage)
+    if has_other_answers(first, trained if first == stage else None):
+        raise UsageError(
+            f"the network of {stage} has changed since the run was trained (its weights give other predictions): "
+            "restore its code and settings and open the run with dl.open(folder, model=...), or train again."
+        )
+
+
+def find_answering_stage(stage: Path) -> Path:
+    """Return the stage that holds the answers of a stage's network: the first one, unless ``model_B`` was another."""
+    first = find_first_stage(stage)
+    if first == stage:
+        return stage
+    networks = {RunFolder(path).read_setup()["config"].get("model") for path in (first, stage)}
+    return first if len(networks) == 1 else stage
+
+
+def find_first_stage(stage: Path) -> Path:
+    """Return the stage that a pruned one was made from, however often it was pruned; any other itself."""
+    folder = RunFolder(stage)
+    return folder.unpruned.stage1.path if folder.is_stage2 else stage

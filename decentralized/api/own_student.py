@@ -5,8 +5,8 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Any
 
+from decentralized.api.changed_code import check_answers, read_answers, write_answers
 from decentralized.api.module_inputs import find_unscaled_form
-from decentralized.api.stored_answers import check_answers, read_answers, write_answers
 from decentralized.api.user_network import write_start
 from decentralized.storage.folder_reader import RunFolder
 from decentralized.utils.config.pruning_flags import PruningConfig

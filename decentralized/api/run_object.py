@@ -19,7 +19,7 @@ import torch
 from torch import Tensor
 
 from decentralized.api.call_scope import enable_gradients, enter_call
-from decentralized.api.changed_code import REGISTRIES, check_same_code, has_own_code
+from decentralized.api.changed_code import REGISTRIES, check_answers, check_same_code, has_own_code
 from decentralized.api.correction_table import EARLIER
 from decentralized.api.inputs.leases import Lease, find_lease
 from decentralized.api.inputs.new_inputs import find_files, find_texts, list_input_columns, make_inputs, unpack_inputs
@@ -29,7 +29,6 @@ from decentralized.api.inputs.user_series import forecast_series
 from decentralized.api.keywords import drop_other_jobs, make_arguments, name_keywords, refuse_target
 from decentralized.api.own_ideas import ask_for_explanation, ask_for_method, name_method, register_ideas
 from decentralized.api.own_student import check_student_inputs, record_student
-from decentralized.api.stored_answers import check_answers
 from decentralized.api.user_network import find_kept_network, restore_network
 from decentralized.attribution.own_scores import accept_rows
 from decentralized.attribution.worker_harm import COLUMNS
