@@ -145,7 +145,8 @@ def follow_first_seed(config: C, first: RunFolder) -> C:
         job = build(resolve_workers(dataclasses.replace(as_first, seed=stored["seed"], quiet=True)))
         restarts = plan_longer_job(job, config.epochs).config.restarts
         job.engine.close()
-    kept = {name: getattr(as_first, name) for name in ("photo_augment", "separate_tests", "head_scale")}
+    names = ("photo_augment", "separate_tests", "head_scale", "mirrored_weights")
+    kept = {name: getattr(as_first, name) for name in names}
     return dataclasses.replace(config, restarts=restarts, **kept)
 
 

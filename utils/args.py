@@ -228,6 +228,11 @@ class ModelFlags:
             f"it needs one of the networks {', '.join(QUICK_NETWORKS)}",
         ),
     )
+    mirrored_weights: bool = flag(
+        True, help="start squeezenet from weights that make it nearly linear, so that it learns faster. Otherwise it "
+        "starts as torchvision's does",
+        when=When(lambda c: "squeezenet" in (c.model, getattr(c, "model_B", None)), "it needs --model squeezenet"),
+    )
     init: str = flag(
         "common", help="initial parameters. With 'common', all workers start from the same parameters. With "
         "'per_worker', each worker draws its own", choices=("common", "per_worker"),

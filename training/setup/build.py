@@ -19,6 +19,7 @@ from decentralized.data.core.kinds import find_kind
 from decentralized.data.dataset_loader import Dataset
 from decentralized.data.tasks.task import Task
 from decentralized.networks import blank, find_head, in_precision, load_model
+from decentralized.networks.architectures.mirrored_weights import mirror_squeezenet
 from decentralized.networks.architectures.smooth import enlarge_weights
 from decentralized.networks.frozen_parts import list_fixed_statistics, list_shared_tensors, share_frozen_parts
 from decentralized.networks.own_forms import has_one_logit, try_network
@@ -66,7 +67,7 @@ from decentralized.utils.errors import UsageError
 from decentralized.utils.process.machine import cores
 from decentralized.utils.process.progress import say_once
 from decentralized.utils.random import derive_seed
-from decentralized.utils.registry import NETWORKS, call_extra, find_built_in
+from decentralized.utils.registry import NETWORKS, call_extra, find_built_in, is_of_user
 from decentralized.utils.user_code import is_own
 from decentralized.workers.engines.row_layout import shell
 from decentralized.workers.parallel import distributed
@@ -358,6 +359,9 @@ def make_network(
     )  # fmt: skip
     if find_start(config) is not None:
         return lengthen_texts(find_continued_blueprint(config), model, task.num_outputs, shape)
+    is_new = not (config.pretrained or config.weights or config.smooth_layers) and config.trainable == "all"
+    if config.mirrored_weights and is_new and config.model == "squeezenet" and not is_of_user(NETWORKS, config.model):
+        mirror_squeezenet(model, start)
     if config.smooth_layers and not config.pretrained:
         enlarge_weights(model, blank(model, shape))
     return model
