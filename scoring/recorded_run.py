@@ -579,13 +579,13 @@ class RecordedRun:
 
 def has_loss_of_task(samples: Samples, outputs_mC: Tensor, ids_m: Tensor) -> bool:
     """Return whether the training's losses of all these samples are those of their task, whose derivative is known."""
+    are_equal = []
     for outputs_BC, ids_B in zip(outputs_mC.split(BATCH_SIZE), ids_m.split(BATCH_SIZE), strict=True):
         outputs_1BC, ids_1B = outputs_BC[None], ids_B[None]
         targets_1B = samples.targets_n[ids_1B]
         of_task_1B = samples.task.losses(outputs_1BC, targets_1B)
-        if not torch.equal(samples.training_losses(outputs_1BC, targets_1B, ids_1B), of_task_1B):
-            return False
-    return True
+        are_equal.append((samples.training_losses(outputs_1BC, targets_1B, ids_1B) == of_task_1B).all())
+    return bool(torch.stack(are_equal).all())
 
 
 @torch.enable_grad()

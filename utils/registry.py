@@ -156,7 +156,7 @@ TASKS = {  # a subclass of data.tasks.task.Task
     "classification": "decentralized.data.tasks.classification:Classification",
     "multilabel": "decentralized.data.tasks.multilabel:Multilabel",
     "regression": "decentralized.data.tasks.regression:Regression",
-    "language": "decentralized.extras.texts.language:Language",
+    "language": "decentralized.data.tasks.language:Language",
 }
 
 NETWORKS: dict[str, Any] = {  # (outputs, input shape) -> nn.Module: networks/__init__.py

@@ -34,8 +34,7 @@ def evaluate_rows(
     """The mean 'loss' [R] and the task's metrics [R] of models given as rows, in evaluation mode; float64."""
     task = samples.task
     if task.summed:
-        add_up = _with_targets(samples, partial(_sum_batch, task))
-        sums = _evaluate(engine, rows_RD, samples, ids_m, batch_size, add_up, progress)
+        sums = _evaluate(engine, rows_RD, samples, ids_m, batch_size, partial(_sum_batch, task), progress)
         return _average_sums(task, sums, len(ids_m))
     kept = _evaluate(engine, rows_RD, samples, ids_m, batch_size, lambda outputs, _: outputs, progress)
     return measure_outputs(task, torch.cat(kept, 1), samples.targets_n[send(ids_m, samples.targets_n.device)])
@@ -69,13 +68,13 @@ def losses_of_each(engine: Engine, rows_RD: Tensor, samples: Samples, ids_m: Ten
     def losses(outputs_nBC: Tensor, ids_nB: Tensor) -> Tensor:
         return samples.losses(outputs_nBC.double(), samples.targets_n[ids_nB], ids_nB)  # some are below 1e-7
 
-    return torch.cat(_evaluate(engine, rows_RD, samples, ids_m, None, losses), 1)
+    return torch.cat(_evaluate(engine, rows_RD, samples, ids_m, None, losses, gives_ids=True), 1)
 
 
 @torch.no_grad()
 def predictions(engine: Engine, rows_RD: Tensor, samples: Samples, ids_m: Tensor) -> Tensor:
     """What each row makes of each sample, as the task's :meth:`Task.kept`: [R, m, ...]."""
-    return torch.cat(_evaluate(engine, rows_RD, samples, ids_m, None, _with_targets(samples, samples.task.kept)), 1)
+    return torch.cat(_evaluate(engine, rows_RD, samples, ids_m, None, samples.task.kept), 1)
 
 
 @torch.no_grad()
@@ -91,11 +90,6 @@ def compute_outputs(
     return torch.cat(_evaluate(engine, rows_RD, samples, ids_m, batch_size, lambda outputs, _: outputs, progress), 1)
 
 
-def _with_targets(samples: Samples, reduce: Callable[[Tensor, Tensor], Tensor]) -> Callable[[Tensor, Tensor], Tensor]:
-    """Return a function of outputs and ids, from one of outputs and targets."""
-    return lambda outputs_nBC, ids_nB: reduce(outputs_nBC, samples.targets_n[ids_nB])
-
-
 def _evaluate(
     engine: Engine,
     rows_RD: Tensor,
@@ -104,8 +98,10 @@ def _evaluate(
     batch_size: int | None,
     reduce: Callable[[Tensor, Tensor], Tensor],
     progress: Progress = ignored,
+    gives_ids: bool = False,
 ) -> list[Tensor]:
-    """``reduce(outputs [n, B, C], ids [n, B])`` for all rows, one tensor [R, ...] a batch of samples.
+    """``reduce(outputs [n, B, C], targets [n, B, ...])`` for all rows, one tensor [R, ...] a batch of samples.
+    With ``gives_ids``, the samples' ids take the place of their targets.
 
     Every (chunk of rows, batch of samples) is a task of its own, so that a single row uses all threads.
     """
@@ -118,11 +114,12 @@ def _evaluate(
     ids_m = send(ids_m, samples.targets_n.device)
 
     def run(chunk: list[int], piece: Tensor) -> Tensor:
-        inputs, _ = samples.plain(piece)
+        inputs, targets_B = samples.plain(piece)
+        given_B = piece if gives_ids else targets_B
         rows_nD = rows_RD[chunk[0] : chunk[-1] + 1]
         parameters = engine.plain_views(engine.layout.parameters, rows_nD)
         outputs_nBC = engine.outputs(parameters, rows_nD, inputs.expand(len(chunk), *inputs.shape), train=False)
-        return reduce(outputs_nBC, piece.expand(len(chunk), -1))
+        return reduce(outputs_nBC, given_B.expand(len(chunk), *given_B.shape))
 
     def run_all(size: int) -> list[Tensor]:
         tasks = [(chunk, piece) for piece in ids_m.split(size) for chunk in chunks]

@@ -53,7 +53,7 @@ BUILDING_BLOCKS = {
     ),
     "decentralized.data.dataset_loader.load_dataset": "",
     "decentralized.data.tasks.classification.Classification": "__init__",
-    "decentralized.extras.texts.language.Language": "__init__",
+    "decentralized.data.tasks.language.Language": "__init__",
     "decentralized.data.tasks.multilabel.Multilabel": "__init__",
     "decentralized.data.tasks.regression.Regression": "of",
     "decentralized.training.measuring.observers.Observer": "begin round evaluation",

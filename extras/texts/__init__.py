@@ -1,1 +1,1 @@
-"""Texts: their files and tokens, the transformers, the language task and the defaults."""
+"""Texts: their files and tokens, the transformers and the defaults."""

@@ -21,12 +21,12 @@ from decentralized.data.core.sample_ties import Ties
 from decentralized.data.labelling.label_targets import encode_labels
 from decentralized.data.labelling.sample_list import Found
 from decentralized.data.readers.file_digests import digest_wording
+from decentralized.data.tasks.language import Language
 from decentralized.data.tasks.regression import Regression
 from decentralized.data.tasks.task import NOTHING, Task
 from decentralized.extras.sample_length import choose_length
 from decentralized.extras.tables.files.cell_style import recall_style
 from decentralized.extras.tables.files.table_files import text_of
-from decentralized.extras.texts.language import Language
 from decentralized.extras.texts.text_files import TABLES, Text, read_texts, rows_of_text
 from decentralized.extras.texts.tokens import BYTES, LEARNED, Tokenizer, identify_tokens
 from decentralized.utils.errors import UsageError

@@ -10,11 +10,11 @@ from torch import nn
 
 import decentralized as dl
 from decentralized.data.tasks.classification import Classification
+from decentralized.data.tasks.language import Language
 from decentralized.data.tasks.multilabel import UNKNOWN, Multilabel
 from decentralized.data.tasks.regression import Regression
 from decentralized.data.tasks.task import NOTHING
 from decentralized.extras.own_loss import replace_loss
-from decentralized.extras.texts.language import Language
 from decentralized.main import main
 from decentralized.main_pruned import main as main_pruned
 from decentralized.scoring.retrain import retrain

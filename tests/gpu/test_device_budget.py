@@ -54,7 +54,7 @@ SCORE_BUDGETS: dict[tuple[str, str], tuple[int, int]] = {
     ("cnn_smooth", "cascade"): (1, 536),
     ("cnn_smooth", "dice"): (2, 2382),
     ("cnn_smooth", "delete"): (4, 955),
-    ("cnn_smooth", "if"): (28, 191),  # six waits keep the two passes on the CPU, for the label check
+    ("cnn_smooth", "if"): (29, 193),  # six waits keep the two passes on the CPU, for the label check
 }
 FAST_SCORES = {case for case in SCORE_BUDGETS if case[0] == "mlp_smooth"} | {("cnn_smooth", "cascade")}
 # Gossip of so many workers: one product up to 256 of them, whatever the topology.

@@ -52,7 +52,7 @@ def test_the_three_commands_of_readme_give_the_same_bits(core, tmp_path, monkeyp
     for words in train, prune, plot:
         run_in(core, words)
     monkeypatch.chdir(tmp_path)
-    assert main.main([*train[1:], "--no-plots"]) == main_pruned.main([*prune[1:], "--no-plots"]) == 0
+    assert main.main(train[1:]) == main_pruned.main([*prune[1:], "--no-plots"]) == 0
 
     alone, whole = read_results(core / "results/pairs"), read_results(tmp_path / "results/pairs")
     assert {"scores.csv", "cleaned.csv", "workers.csv", "stage1/model.safetensors"} < alone.keys() == whole.keys()

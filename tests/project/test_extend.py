@@ -22,8 +22,7 @@ from decentralized.utils.args import Config
 from tests import ROOT
 
 PACKAGES = "decentralized attribution communication utils networks data workers training pruning visualization".split()
-PACKAGES += ["storage", "scoring", "labels", "experiments"]
-PACKAGES += ["valuation", "homogeneous", "ledger"]  # the table of figures has their plots
+PACKAGES += ["storage", "scoring", "labels", "experiments", "extras"]
 
 PIECES = {  # registry: the file of a new entry, what it holds, and its line
     "TOPOLOGIES": (

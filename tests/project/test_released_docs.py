@@ -35,7 +35,7 @@ NAMES = {  # each with the members that the docs show
     "data.core.arrays.Arrays": "sources owners vocabulary",
     "data.dataset_loader.load_dataset": "",
     "data.tasks.classification.Classification": "",
-    "extras.texts.language.Language": "",
+    "data.tasks.language.Language": "",
     "data.tasks.multilabel.Multilabel": "",
     "data.tasks.regression.Regression": "of",
     "training.measuring.observers.Observer": "begin round evaluation",

@@ -17,7 +17,9 @@ from decentralized.scoring.retrain import reseed_job, run_retrainings, train_rep
 from decentralized.scoring.score_cache import describe_loss
 from decentralized.storage.run_files import read_json
 from decentralized.storage.score_sentences import describe_audit, judge_correlation
+from decentralized.training.core.data_split import load_data
 from decentralized.training.core.final_pass import attach_network
+from decentralized.utils.args import Config
 from decentralized.utils.errors import UsageError
 from decentralized.utils.statistics import compute_ceiling
 from tests.runs import digits_job, recorded
@@ -172,5 +174,7 @@ def test_the_padding_of_a_language_model_adds_no_curvature(tmp_path, monkeypatch
     monkeypatch.setattr(kfac, "find_counted", spy := Mock(wraps=find_counted))
     with pytest.warns(UserWarning):  # of the embeddings, and of the few validation samples
         assert run.scores("kfac").abs().max() > 0
-    loss, outputs, targets = spy.call_args.args
-    assert (targets < 0).any() and torch.equal(find_counted(loss, outputs, targets).any(2), targets >= 0)
+    loss, outputs, ids = spy.call_args.args
+    data = load_data(Config(dataset_name="text", dataset_path=str(tmp_path / "texts"), model="gpt", context=23))
+    targets = data.targets_n[ids]
+    assert (targets < 0).any() and torch.equal(find_counted(loss, outputs, ids).any(2), targets >= 0)

@@ -22,7 +22,7 @@ def stage1(tmp_path, monkeypatch):
 
     def make(model="mlp", steps=100, smoothness=None, **settings):
         samples = small_samples(n=2, dtype=torch.float32)
-        task = SimpleNamespace(one_class=True, kind="classification")
+        task = SimpleNamespace(one_class=True, kind="classification", per_position=False)
         job = SimpleNamespace(
             model=load_model(model, 4, (1, 8, 8), seed=0), samples=samples, train_ids=torch.arange(2),
             val_ids=torch.arange(1000), dataset=SimpleNamespace(task=task), identity={"digest": "of this run"},

@@ -119,7 +119,7 @@ def one_worker(monkeypatch):
         with Client(processes=False, n_workers=1, threads_per_worker=1, dashboard_address=None) as client:
             yield client
 
-    monkeypatch.setattr("extras.clusters.cluster.connected", connected)
+    monkeypatch.setattr("decentralized.extras.clusters.cluster.connected", connected)
 
 
 @pytest.mark.slow
@@ -175,7 +175,7 @@ def test_commands_tell_slurm_what_they_hold_and_what_the_options_are(tmp_path, m
         asked.append((cluster, memory_gb))
         raise UsageError("enough")
 
-    monkeypatch.setattr("extras.clusters.cluster.connected", connected)
+    monkeypatch.setattr("decentralized.extras.clusters.cluster.connected", connected)
     options = ("--cluster", "slurm:2", "--cluster_options", "gpu.yaml")
     assert main_pruned.main(arguments(tmp_path, "--audit", "--methods", "random", "--memory_gb", "3", *options)) == 2
     assert grid.main(arguments(tmp_path, "--lr", "0.1", "0.2", *options, name="grid")) == 2

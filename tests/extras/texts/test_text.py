@@ -17,10 +17,10 @@ from torch import nn
 
 from decentralized import main, main_pruned
 from decentralized.data.core.arrays import Arrays, ReadOptions
+from decentralized.data.tasks.language import Language
 from decentralized.data.tasks.task import NOTHING
 from decentralized.extras.clusters.job_files import Recipe, parse_recipe
 from decentralized.extras.explain import explain
-from decentralized.extras.texts.language import Language
 from decentralized.extras.texts.text_dataset import text
 from decentralized.extras.texts.text_files import read_texts
 from decentralized.extras.texts.tokens import Tokenizer, rules_of
