@@ -19,6 +19,7 @@
 
 The files here serve several subjects, or are a small subject themselves.
 
-The core imports none of this. It reaches an extra only through utils/registry.py: by a name that a flag takes, by
-``SUBJECTS``, or by ``EXTRAS``. tests/project/test_core_alone.py deletes this folder and runs the experiment.
+Of the other folders, only the applications, the API and five documented commands import this. The core reaches
+an extra only through utils/registry.py: by a name that a flag takes, by ``SUBJECTS``, or by ``EXTRAS``.
+tests/project/test_core_alone.py deletes this folder and runs the experiment.
 """

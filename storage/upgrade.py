@@ -79,8 +79,6 @@ def upgrade_settings(stored: Mapping[str, Any], run_format: int) -> Json:
     settings.setdefault("winograd", False)
     if settings.get("model") in UNSCALED_NETWORKS or settings.get("model_B") in UNSCALED_NETWORKS:
         settings.setdefault("head_scale", 1.0)
-    if "squeezenet" in (settings.get("model"), settings.get("model_B")):
-        settings.setdefault("mirrored_weights", False)
     if stored.get("tensorboard"):
         settings["log"] = list(dict.fromkeys([*stored.get("log", ()), "tensorboard"]))
     for name in ("model", "model_B"):

@@ -36,7 +36,7 @@ from decentralized.utils.config.fields import (
     flag_group,
 )
 from decentralized.utils.config.network_flags import PipelineFlags, SizeFlags, SplitFlags
-from decentralized.utils.config.network_kinds import QUICK_NETWORKS
+from decentralized.utils.config.network_kinds import QUICK_NETWORKS, is_new_squeezenet
 from decentralized.utils.config.run_flags import RunFlags
 from decentralized.utils.config.skew_flags import SkewFlags
 from decentralized.utils.config.training_flags import ADAM, DECAYS, LOSS, MULTISTEP, STOPS, PrivacyFlags
@@ -229,9 +229,9 @@ class ModelFlags:
         ),
     )
     mirrored_weights: bool = flag(
-        True, help="start squeezenet from weights that make it nearly linear, so that it learns faster. Otherwise it "
-        "starts as torchvision's does",
-        when=When(lambda c: "squeezenet" in (c.model, getattr(c, "model_B", None)), "it needs --model squeezenet"),
+        False, help="start squeezenet from weights that make it nearly linear, so that it learns faster. Otherwise it "
+        "starts as torchvision's does (default: on, where it can act)",
+        when=When(lambda c: is_new_squeezenet(c) and not c.smooth_layers, "it needs squeezenet from random weights"),
     )
     init: str = flag(
         "common", help="initial parameters. With 'common', all workers start from the same parameters. With "

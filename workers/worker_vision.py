@@ -147,8 +147,8 @@ class Fleet:
     def train_chunk(self, chunk: list[int], batch: Batch, lr: float | Tensor, losses_R: Tensor) -> None:
         """Make the SGD step of a chunk of workers on their batch, and write their losses into ``losses_R``.
 
-        This is the one training step, for all networks, engines and algorithms. The scores follow a change of its loss.
-        ``cascade`` also differentiates the update, and restates it (docs/development/extending.md#change-the-step)."""
+        This is the one training step, for all networks, engines and algorithms. Before you change it, read which scores
+        follow: docs/development/extending.md#change-the-step."""
         is_contiguous = chunk[-1] - chunk[0] + 1 == len(chunk)
         part = slice(chunk[0], chunk[-1] + 1) if is_contiguous else send(torch.tensor(chunk), self.device)
         rows_nD, state_nS = self.rows_RD[part], self.state_RS[part]
@@ -158,10 +158,10 @@ class Fleet:
             parameters = self.engine.leaves(rows_nD)
             outputs_nBC, backward = self.forward(parameters, rows_nD, piece)
 
-            # 2. The loss, which Samples.training_losses defines (data/core/batches.py).
+            # 2. The loss. Change it in Samples.training_losses (data/core/batches.py), which the scores call too.
             loss_n = piece.mean(self.samples.training_losses(outputs_nBC, piece.targets, piece.ids))
 
-            # 3. The gradients.
+            # 3. The gradients of this piece of the batch.
             return Gradients(parameters, backward(loss_n.sum()), loss_n.detach())
 
         # A large batch takes several passes. DP-SGD makes one for each sample, clips its gradient, and adds noise.
@@ -170,8 +170,10 @@ class Fleet:
             one_pass = partial(self.privacy.gradients, self.engine, self.samples, rows_nD)  # type: ignore[assignment]
         parameters, gradients, loss_n = add_passes(self.engine, one_pass, rows_nD, batch)
 
+        # Change the gradients here, as by clipping. There is one for each parameter: [*shape] of one worker, or
+        # [n, *shape] if ``engine.batched``. Under --worker_weights samples, they include the weight of the worker.
+
         # 4. The update of momentum and parameters, in place. Plain gossip has no drift.
-        # There is a gradient for each parameter: [*shape] of one worker, or [n, *shape] if ``engine.batched``.
         drift_nP = self.of_round["drift"][part] if "drift" in self.of_round else None
         descend(
             self.engine, self.optimizer, parameters, gradients, rows_nD, state_nS, lr, drift_nP=drift_nP,

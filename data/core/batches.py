@@ -179,7 +179,7 @@ class Samples:
     def training_losses(self, outputs_nBC: Tensor, targets_nB: Tensor, ids_nB: Tensor) -> Tensor:
         """Return the loss [n, B] that the workers minimize, for each sample.
 
-        This is its one definition: the step and all scores call it. Validation and tests keep the loss of the task."""
+        This is its one definition: the step and the scores call it. Validation and tests keep the loss of the task."""
         return self.task.losses(self.adjust(outputs_nBC, ids_nB), targets_nB)
 
     def losses(self, outputs_nBC: Tensor, targets_nB: Tensor, ids_nB: Tensor) -> Tensor:

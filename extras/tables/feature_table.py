@@ -2,7 +2,7 @@
 
 A CSV, Excel, Parquet or ARFF file, or a folder of them (train.csv and test.csv, say), has a row for each sample. Counts
 of the cells decide the kind and the notation of each column, and the training rows its categories and its scale
-(:mod:`data.columns`). The model keeps this description in ``reading``, and new rows are read by it.
+(:mod:`extras.tables.columns`). The model keeps this description in ``reading``, and new rows are read by it.
 
 Legend: n training rows, m test rows, R rows, F features.
 """

@@ -1,18 +1,21 @@
 """SqueezeNet's initial weights."""
 
+import json
+
 import pytest
 import torch
 
+from decentralized import main_pruned
 from decentralized.data.tasks.classification import Classification
 from decentralized.networks import load_model
-from decentralized.storage.upgrade import upgrade_settings
 from decentralized.training.setup.build import make_network, start_of
 from decentralized.utils.args import Config
+from decentralized.utils.config.parser import parse
 from tests.command import load, train
 
 
-def make_squeezenet(shape=(3, 32, 32), seed=0, **settings):
-    return make_network(Config(model="squeezenet", **settings), Classification("ab"), shape, seed)
+def make_squeezenet(shape=(3, 32, 32), seed=0, flags=()):
+    return make_network(parse(Config, ["--model", "squeezenet", *flags], ""), Classification("ab"), shape, seed)
 
 
 def subtract_twins(features):
@@ -39,17 +42,25 @@ def test_the_seed_decides_the_weights_and_the_flag_gives_those_of_torchvision():
     assert torch.equal(read(make_squeezenet()), read(make_squeezenet()))
     assert not torch.equal(read(make_squeezenet()), read(make_squeezenet(seed=1)))
     plain = load_model("squeezenet", 2, (3, 32, 32), seed=start_of(0))
-    assert torch.equal(read(make_squeezenet(mirrored_weights=False)), read(plain))
+    assert torch.equal(read(make_squeezenet(flags=["--no-mirrored_weights"])), read(plain))
 
 
-def test_only_an_older_squeezenet_gets_the_setting():
-    assert upgrade_settings({"model": "squeezenet"}, 19)["mirrored_weights"] is False
-    assert "mirrored_weights" not in upgrade_settings({"model": "cnn"}, 19)
+@pytest.mark.parametrize("flags, is_mirrored", [
+    ("squeezenet", True), ("squeezenet --pretrained", False), ("squeezenet --smooth_layers", False), ("cnn", False),
+])  # fmt: skip
+def test_it_is_the_default_only_where_it_acts(flags, is_mirrored):
+    assert parse(Config, ["--model", *flags.split()], "").mirrored_weights == is_mirrored
 
 
 @pytest.mark.slow
-def test_a_run_goes_on_from_the_weights_that_it_began_with(tmp_path):
+def test_a_run_whose_record_lacks_the_setting_keeps_its_start(tmp_path):
     flags = "--model squeezenet --num_workers 2 --max_train 64 --no-plots".split()
-    train(tmp_path, *flags, "--no-mirrored_weights", "--epochs", "1")
+    stage = train(tmp_path, *flags, "--no-mirrored_weights", "--epochs", "1")
+    record = load(stage / "config.json")
+    del record["config"]["mirrored_weights"]
+    (stage / "config.json").write_text(json.dumps(record))
+    pruning = "--pruning_algorithm delete --train_ratio 0.5 --no-control --no-plots --quiet".split()
+    assert main_pruned.main(["--stage1_dir", str(stage), *pruning]) == 0  # which replays it
+    assert load(stage.parent / "stage2_delete_0.5/config.json")["config"]["mirrored_weights"] is False
     settings = load(train(tmp_path, *flags, "--resume", "--epochs", "2") / "config.json")["config"]
-    assert (settings["epochs"], settings["mirrored_weights"]) == (2, False)
+    assert settings["epochs"] == 2 and not settings.get("mirrored_weights")

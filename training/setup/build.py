@@ -60,14 +60,14 @@ from decentralized.utils.config.conditions import EXCHANGED
 from decentralized.utils.config.defaults import find_default, is_hub_fine_tuning
 from decentralized.utils.config.fields import select_group
 from decentralized.utils.config.network_flags import SizeFlags
-from decentralized.utils.config.network_kinds import SMOOTH_NETWORKS, is_fine_tuning
+from decentralized.utils.config.network_kinds import SMOOTH_NETWORKS, is_fine_tuning, is_new_squeezenet
 from decentralized.utils.config.skew_flags import is_used
 from decentralized.utils.digest import digest_tensors
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.machine import cores
 from decentralized.utils.process.progress import say_once
 from decentralized.utils.random import derive_seed
-from decentralized.utils.registry import NETWORKS, call_extra, find_built_in, is_of_user
+from decentralized.utils.registry import NETWORKS, call_extra, find_built_in
 from decentralized.utils.user_code import is_own
 from decentralized.workers.engines.row_layout import shell
 from decentralized.workers.parallel import distributed
@@ -359,8 +359,7 @@ def make_network(
     )  # fmt: skip
     if find_start(config) is not None:
         return lengthen_texts(find_continued_blueprint(config), model, task.num_outputs, shape)
-    is_new = not (config.pretrained or config.weights or config.smooth_layers) and config.trainable == "all"
-    if config.mirrored_weights and is_new and config.model == "squeezenet" and not is_of_user(NETWORKS, config.model):
+    if config.mirrored_weights and is_new_squeezenet(config):
         mirror_squeezenet(model, start)
     if config.smooth_layers and not config.pretrained:
         enlarge_weights(model, blank(model, shape))

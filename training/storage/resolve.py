@@ -69,7 +69,8 @@ def keep_stored_training(config: C, flags: Mapping[str, Any]) -> C:
     if (record := read_first_record(find_run_folder(config))) and not is_older(record):
         return config
     with_last_round = dataclasses.replace(config, keep_best=False)
-    for left_out in NAMED_IF_CHANGED, REMEDIES:  # up to format 19, a name had the workers' weights
+    # Up to format 19, a name had the workers' weights.
+    for left_out in NAMED_IF_CHANGED, (*REMEDIES, "mirrored_weights"):
         name = name_run(with_last_round, left_out)
         record = read_first_record(Path(config.results_dir) / name)
         if is_older(record):

@@ -33,7 +33,8 @@ from decentralized.utils.user_code import short
 from decentralized.workers.parallel import distributed
 
 LONGEST_NAME = 100
-NAMED_IF_CHANGED = (*REMEDIES, "worker_weights")  # their usual value is not the plain one that Config has
+# Their usual value is not the plain one that Config has.
+NAMED_IF_CHANGED = (*REMEDIES, "worker_weights", "mirrored_weights")
 
 
 def name_run(config: Config, named_if_changed: tuple[str, ...] = NAMED_IF_CHANGED) -> str:

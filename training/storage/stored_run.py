@@ -202,7 +202,7 @@ def use_stored_choices(config: C, record: dict[str, Any]) -> C:
     """Return the configuration with the augmentation of a stored run, and with the initial weights of an older one."""
     if record.get("head_scale") == 1 and config.head_scale is None:
         config = dataclasses.replace(config, head_scale=record["head_scale"])
-    if record.get("mirrored_weights") is False:
+    if not record.get("mirrored_weights"):
         config = dataclasses.replace(config, mirrored_weights=False)
     return dataclasses.replace(config, photo_augment=record.get("photo_augment"))
 

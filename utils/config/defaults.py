@@ -78,6 +78,7 @@ def choose_defaults(command: type[Config], flags: Mapping[str, Any]) -> dict[str
     settle("pretrained", needs_published_weights)
     settle("tokenizer", lambda s: s.model if is_hub_text(s) else Config.tokenizer)
     settle("context", lambda s: (is_hub_text(s) and network_kinds.find_context(s.model)) or Config.context)
+    settle("mirrored_weights", lambda s: network_kinds.is_new_squeezenet(s) and not s.smooth_layers)
     s.is_fine_tuning = network_kinds.is_fine_tuning(vars(s)) or is_hub_fine_tuning(vars(s))
 
     # 4. The algorithm. --recipe skewed is measured in docs/measurements/algorithms-results.md.
@@ -191,8 +192,8 @@ def choose_graph(s: Settings) -> str:
 
 def prefers_adam(s: Settings) -> bool:
     """Return whether the network learns much better with AdamW. SqueezeNet stays near chance under SGD."""
-    is_new_squeezenet = s.model == "squeezenet" and s.trainable == "all" and not s.is_fine_tuning
-    is_adam_network = is_new_squeezenet or s.model in (*TABLE_NETWORKS, "gpt_smooth")
+    is_whole_squeezenet = s.model == "squeezenet" and s.trainable == "all" and not s.is_fine_tuning
+    is_adam_network = is_whole_squeezenet or s.model in (*TABLE_NETWORKS, "gpt_smooth")
     return s.subject.prefers_adam or s.trainable == "lora" or is_adam_network
 
 

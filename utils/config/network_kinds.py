@@ -9,7 +9,7 @@ from typing import Any
 
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.command import compute_once
-from decentralized.utils.registry import NETWORKS, PRETRAINED, RECOGNITION, knows, load
+from decentralized.utils.registry import NETWORKS, PRETRAINED, RECOGNITION, is_of_user, knows, load
 
 # The hub's families with BatchNorm learn better with the general defaults than with those of a fine-tuning.
 BATCH_NORM_FAMILIES = re.compile(r"resnet|regnet|mobilenet|mobilevit|efficientnet|levit", re.IGNORECASE)
@@ -78,3 +78,9 @@ def find_context(model: str) -> int | None:
     except UsageError:  # said where the network is built
         return None
     return None if length is None else min(length, LONGEST_CONTEXT)
+
+
+def is_new_squeezenet(settings: Any) -> bool:
+    """Return whether these settings train all of the built-in SqueezeNet from random weights."""
+    is_built_in = settings.model == "squeezenet" and not is_of_user(NETWORKS, settings.model)
+    return is_built_in and settings.trainable == "all" and not (settings.pretrained or settings.weights)

@@ -23,7 +23,7 @@ from decentralized.utils.user_code import format_options, parse_options
 
 OF_A_NETWORK = (
     "optimizer", "lr", "momentum", "eps", "wd", "batch_size", "epochs", "warmup_step", "worker_weights", "pretrained",
-    "trainable", "image_size", "photo_augment", "scheduler", "logit_adjustment",
+    "trainable", "image_size", "photo_augment", "scheduler", "logit_adjustment", "mirrored_weights",
 )  # fmt: skip
 OF_WEIGHTS = ("pretrained", "trainable")  # without published weights, --trainable would freeze random ones
 

@@ -169,7 +169,7 @@ EXAMPLES: dict[str, list[tuple[str, str]]] = {
         ("--channels_last --model mlp", "--channels_last"),
         ("--channels_last --model lstm_mean", "--channels_last --model densenet121"),
     ],
-    "mirrored_weights": [("--no-mirrored_weights --model mlp", "--no-mirrored_weights --model squeezenet")],
+    "mirrored_weights": [("--mirrored_weights --model mlp", "--no-mirrored_weights --model squeezenet")],
     "head_scale": [("--head_scale 2 --model mlp", "--head_scale 2 --model cnn_quick")],
     "winograd": [("--no-winograd --model mlp", "--no-winograd")],
     "threads": [
