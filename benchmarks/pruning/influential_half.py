@@ -2,6 +2,7 @@
 
     python -m benchmarks.pruning.influential_half --cifar FOLDER --settings all            all of CIFAR-10, for 9 hours
     python -m benchmarks.pruning.influential_half --cifar FOLDER --settings worst --seeds 101
+    python -m benchmarks.pruning.influential_half --data FOLDER --settings short_cifar100 rivals_cifar100
 
 Settings and seeds can run side by side. Stage 2 starts anew, with the steps of stage 1 unless a row says otherwise.
 "Margin" gives triage one minus the margin in place of IF's sizes.
@@ -25,6 +26,7 @@ import torch
 
 from decentralized.benchmarks.cifar_arrays import VAL_FRACTION, register_archives, register_images
 from decentralized.benchmarks.harness import OwnOptions, Report, benchmark, option
+from decentralized.benchmarks.learning.four_data_sets import FILES, READERS
 from decentralized.benchmarks.pruning.against_chance import retrain
 from decentralized.benchmarks.stored_results import load_result
 from decentralized.benchmarks.tables import Table
@@ -63,7 +65,9 @@ class Choice(NamedTuple):
 
 
 class Setting(NamedTuple):
-    """Describe a stage 1, and what follows it. ``data``: "whole", a part of CIFAR, or the option with a path."""
+    """Describe a stage 1, and what follows it.
+
+    ``data``: "whole", a part of CIFAR, one of the design's four data sets, or the option with a path."""
 
     data: str
     flags: str
@@ -107,10 +111,17 @@ SETTINGS = {
         "trec", "--label_column label --model hf:sentence-transformers/all-MiniLM-L6-v2 --trainable head", OF_SMALL
     ),
 }
+OF_DESIGN = {"svhn": (0.25, 2), "cifar10": (0.5, 3), "cifar100": (0.7, 8), "tinyimagenet": (0.7, 5)}  # share, epochs
+for data, (share, epochs) in OF_DESIGN.items():
+    by_if = tuple(Choice(method, share) for method in ("if", "random"))
+    rivals = tuple(Choice(method, share) for method in ("dice", "delete", RANDOM_SCORES, MARGIN))
+    SETTINGS[f"short_{data}"] = Setting(data, f"--epochs {epochs}", by_if, seeds=3)
+    SETTINGS[f"rivals_{data}"] = Setting(data, f"--epochs {epochs}", rivals, seeds=1, run=f"short_{data}")
 
 
 class Options(OwnOptions):
     cifar: str = option("", "folder with cifar10.npz and cifar100.npz (benchmarks/cifar_arrays.py)")
+    data: str = option("", "folder with the design's four data sets (benchmarks/learning/four_data_sets.py)")
     fashion: str = option("", "folder of Fashion-MNIST")
     churn: str = option("", "the telecom churn table")
     trec: str = option("", "TREC's questions with the labels of rules, as a CSV file")
@@ -159,6 +170,11 @@ def offer_data(options: Options, setting: Setting) -> Iterator[list[str]]:
             raise UsageError("--cifar must be a folder with cifar10.npz.")
         with register_archives():
             yield ["--dataset_name", "cifar10", "--val_fraction", str(VAL_FRACTION), "--dataset_path", str(archive)]
+    elif setting.data in OF_DESIGN:
+        if not Path(options.data, FILES[setting.data]).exists():
+            raise UsageError(f"--data must be a folder with {FILES[setting.data]}.")
+        with mock.patch.dict(DATASETS, READERS):
+            yield ["--dataset_name", setting.data, "--dataset_path", options.data]
     elif setting.data.startswith("cifar"):
         tests = 2000 if setting.data.startswith("cifar100") else 10_000
         with mock.patch.dict(DATASETS):
