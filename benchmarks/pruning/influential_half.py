@@ -102,7 +102,6 @@ SETTINGS = {
     "pairs": Setting("cifar10_clean", f"{QUICK} --flip_labels 0.2 --flip_kind pairs", OF_CIFAR),
     "skewed": Setting("cifar10_clean", f"{QUICK} --alpha 0.1", (*OF_CIFAR, Choice(FEW_FOLDS))),
     "memorized": Setting("cifar10_one_person", f"{QUICK} --epochs 24", OF_SMALL_CIFAR, images=4000),
-    "cifar100": Setting("cifar100_clean", QUICK, OF_SMALL, images=11_500),
     "fashion_4000": Setting("fashion", f"{FASHION} --max_train 4000", OF_SMALL),
     "fashion": Setting("fashion", FASHION, OF_OTHERS),
     "digits": Setting("", MLP, OF_SMALL),
@@ -176,9 +175,8 @@ def offer_data(options: Options, setting: Setting) -> Iterator[list[str]]:
         with mock.patch.dict(DATASETS, READERS):
             yield ["--dataset_name", setting.data, "--dataset_path", options.data]
     elif setting.data.startswith("cifar"):
-        tests = 2000 if setting.data.startswith("cifar100") else 10_000
         with mock.patch.dict(DATASETS):
-            register_images(options.cifar, setting.data, range(setting.images), range(tests))
+            register_images(options.cifar, setting.data, range(setting.images), range(10_000))
             yield ["--dataset_name", setting.data]
     elif setting.data and not getattr(options, setting.data):
         raise UsageError(f"this setting needs --{setting.data}.")

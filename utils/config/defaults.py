@@ -256,6 +256,7 @@ def plan_for_network(s: Settings, usual: Training) -> Training:
             return speed_up(s, usual._replace(epochs=10, batch_size=16), wd=4e-4)
         case "resnet_quick" | "resnet_quick_64":
             epochs = FEWEST_EPOCHS if s.restarts or s.milestones else None  # these count epochs
+            # On CIFAR-10, a linear schedule gained half a point over a cosine one, and a larger rate or decay nothing.
             return speed_up(s, usual._replace(epochs=epochs, scheduler="linear"), wd=1e-3)
         case "squeezenet" if is_whole and s.optimizer in ADAM:
             return usual._replace(batch_size=8, lr=0.002, warmup_step=40)
