@@ -11,6 +11,8 @@ A time is that of the whole command on one thread, from reading the data to the 
 from __future__ import annotations
 
 import time
+from collections.abc import Iterator
+from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -53,9 +55,6 @@ class Options(OwnOptions):
 @benchmark(Options, __doc__)
 def main(options: Options) -> Report:
     """Measure what is missing, and print a row for each data set."""
-    for name in options.sets:
-        if not Path(options.data, FILES[name]).exists():
-            raise UsageError(f"--data must be a folder with {FILES[name]}.")
     yield Table(["data", "network", "epochs", "validation loss", "validation accuracy", "test accuracy", "minutes"])
     for name in options.sets:
         run_name = f"{name}-{digest_json([options.flags, options.seed])[:8]}"
@@ -66,11 +65,11 @@ def main(options: Options) -> Report:
 
 def train(options: Options, name: str, run_name: str) -> dict[str, Any]:
     """Run main.py, and return what its row shows."""
-    words = f"--dataset_name {name} --seed {options.seed} --threads 1 --overwrite {options.flags}".split()
-    words += ["--dataset_path", options.data, "--results_dir", options.results_dir, "--run_name", run_name]
-    with mock.patch.dict(DATASETS, READERS):
+    words = f"--seed {options.seed} --threads 1 --overwrite {options.flags}".split()
+    words += ["--results_dir", options.results_dir, "--run_name", run_name]
+    with offer_data_set(options.data, name) as data_flags:
         start = time.process_time()
-        if training_command.main(words):
+        if training_command.main([*data_flags, *words]):
             raise UsageError(f"the training on {name} has failed.")
         seconds = time.process_time() - start
     stage1 = RunFolder(Path(options.results_dir, run_name)).stage1
@@ -79,6 +78,15 @@ def train(options: Options, name: str, run_name: str) -> dict[str, Any]:
         "model": config["model"], "epochs": config["epochs"], "seconds": seconds, "loss": last["consensus_val_loss"],
         "validation": last["consensus_val_accuracy"], "test": read_result(stage1.path)["test_accuracy"],
     }  # fmt: skip
+
+
+@contextmanager
+def offer_data_set(folder: str, name: str) -> Iterator[list[str]]:
+    """Yield the flags that read one of the four data sets from the folder."""
+    if not Path(folder, FILES[name]).exists():
+        raise UsageError(f"--data must be a folder with {FILES[name]}.")
+    with mock.patch.dict(DATASETS, READERS):
+        yield ["--dataset_name", name, "--dataset_path", folder]
 
 
 def read_cifar10(folder: Path, options: ReadOptions) -> Arrays:

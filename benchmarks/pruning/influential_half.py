@@ -26,7 +26,7 @@ import torch
 
 from decentralized.benchmarks.cifar_arrays import VAL_FRACTION, register_archives, register_images
 from decentralized.benchmarks.harness import OwnOptions, Report, benchmark, option
-from decentralized.benchmarks.learning.four_data_sets import FILES, READERS
+from decentralized.benchmarks.learning.four_data_sets import offer_data_set
 from decentralized.benchmarks.pruning.against_chance import retrain
 from decentralized.benchmarks.stored_results import load_result
 from decentralized.benchmarks.tables import Table
@@ -170,10 +170,8 @@ def offer_data(options: Options, setting: Setting) -> Iterator[list[str]]:
         with register_archives():
             yield ["--dataset_name", "cifar10", "--val_fraction", str(VAL_FRACTION), "--dataset_path", str(archive)]
     elif setting.data in OF_DESIGN:
-        if not Path(options.data, FILES[setting.data]).exists():
-            raise UsageError(f"--data must be a folder with {FILES[setting.data]}.")
-        with mock.patch.dict(DATASETS, READERS):
-            yield ["--dataset_name", setting.data, "--dataset_path", options.data]
+        with offer_data_set(options.data, setting.data) as flags:
+            yield flags
     elif setting.data.startswith("cifar"):
         with mock.patch.dict(DATASETS):
             register_images(options.cifar, setting.data, range(setting.images), range(10_000))
