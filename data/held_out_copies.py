@@ -13,14 +13,14 @@ import torch
 from torch import Tensor
 
 from decentralized.data.core.arrays import Arrays
-from decentralized.data.core.digests import mix_digests
+from decentralized.data.core.chance_copies import FEWEST_DISTINCT, number_copies, number_copies_with_target
+from decentralized.data.core.digests import digest_samples, mix_digests
 from decentralized.data.duplicates import find_copies, name_originals, name_samples, say_shared_copies
 from decentralized.utils.errors import UsageError, name_flag
 from decentralized.utils.process.notes import NoteKind, get_kind
-from decentralized.utils.registry import call_extra
 
 A = TypeVar("A", bound=Arrays)
-FEWEST_DISTINCT = 20  # samples; fewer are the values of a category
+
 MOST_PIXELS, MOST_NUMBERS = 100, 1000  # larger samples are not equal by chance
 
 
@@ -70,4 +70,8 @@ def number_originals(data: Arrays, is_held_s: np.ndarray) -> np.ndarray:
         return alone_s
     if data.content_s is not None or data.inputs_n[0].numel() > (MOST_PIXELS if data.pictures else MOST_NUMBERS):
         return equal_s
-    return call_extra("number_copied_rows", data, equal_s)
+    inputs_sF = torch.cat([data.inputs_n, data.test_inputs_m]).flatten(1)
+    if data.task.kind == "regression":
+        values_sC = torch.cat([data.targets_n, data.test_targets_m])[:, 0]
+        return number_copies_with_target(equal_s, inputs_sF.numpy().T, digest_samples(values_sC))
+    return number_copies(equal_s, inputs_sF.numpy().T)

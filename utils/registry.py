@@ -31,7 +31,7 @@ DATASETS: dict[str, Any] = {  # a reader (path, options) -> Arrays: data/dataset
     "timeseries": "decentralized.extras.time_series.windows:timeseries",
     "table": "decentralized.extras.tables.feature_table:table",
     "text": "decentralized.extras.texts.text_dataset:text",
-    "arrays": "decentralized.api.inputs.array_file:read_arrays",
+    "arrays": "decentralized.arrays.array_file:read_arrays",
 }
 
 SUBJECTS = {  # a subclass of utils.config.subject.Subject, for the data sets that are no images
@@ -49,7 +49,6 @@ EXTRAS = {
     "read_graph_file": "decentralized.extras.tables.graph_files:read_topology_file",
     "match_list": "decentralized.extras.corrections.sample_lists:match_list",
     "scale_columns": "decentralized.extras.tables.columns.encoding:find_scaling",
-    "number_copied_rows": "decentralized.extras.tables.columns.related_rows:number_copied_rows",
     "keep_columns": "decentralized.extras.tables.known_columns:keep_columns",
     "say_columns": "decentralized.extras.tables.described_columns:say_columns",
     "write_columns": "decentralized.extras.tables.described_columns:write_columns",
@@ -67,6 +66,7 @@ EXTRAS = {
     "label_by_tables": "decentralized.extras.file_tables.label_tables:label_by_tables",
     "explain_unused_tables": "decentralized.extras.file_tables.unused_tables:explain_unused_tables",
     "read_file_details": "decentralized.extras.file_tables.sample_details:read_file_details",
+    "read_array_details": "decentralized.extras.file_tables.sample_details:read_array_details",
     "tie_persons": "decentralized.extras.file_tables.sample_persons:tie_samples",
     # --model hf:NAME and timm:NAME, and --trainable lora
     "describe_hub_network": "decentralized.extras.hub.hugging_face:describe_network",
@@ -115,7 +115,7 @@ PRETRAINED = {
 PHOTOGRAPHS = ("cifar10", "cifar100", "svhn", "tinyimagenet")  # the published data sets of colour images
 
 RECOGNITION = {  # (path, column with texts) -> a name of DATASETS: what --dataset_path holds, where no name is given
-    "arrays": "decentralized.api.inputs.array_file:find_usual_network",  # (path) -> the network for a .npz file
+    "arrays": "decentralized.arrays.array_file:find_usual_network",  # (path) -> the network for a .npz file
     "colours": "decentralized.training.core.data_split:has_colour_images",  # (config)
     "epochs": "decentralized.training.core.data_split:count_default_epochs",  # (config)
     "start": "decentralized.training.core.start_model:name_network_of_weights",  # (config)
@@ -142,7 +142,7 @@ PREDICTIONS = {  # (TrainedModel, arguments) -> exit code: python -m training.pr
     "series": "decentralized.extras.time_series.forecast:forecast",
     "text": "decentralized.extras.prediction.text_output:read_or_write",
     "table": "decentralized.extras.tables.table_rows:print_predictions",
-    "arrays": "decentralized.api.inputs.array_file:print_predictions",  # by the ending of the files
+    "arrays": "decentralized.api.array_predictions:print_predictions",  # by the ending of the files
 }
 
 DECODERS = {  # (files, SampleKind) -> where each sample lies, and the samples: by the 'kind' in Arrays.reading

@@ -23,7 +23,7 @@ from decentralized.utils.process.notes import Note, NoteKind, get_fact
 if TYPE_CHECKING:
     from decentralized.data.core.sample_ties import Ties
 
-TEST_SHARE = 0.2  # of each class, where nothing says which files are for testing
+TEST_SHARE = 0.2  # of each class, where nothing says which samples are for testing
 
 
 def divide(path: Path, found: Found, kind: Kind, by_hand: bool = True, is_of_team: bool = False) -> None:

@@ -22,17 +22,18 @@ from decentralized.api.experiment_object import Experiment, find_experiment
 from decentralized.api.inputs.chosen_rows import is_choice, save_choice
 from decentralized.api.inputs.containers import gather_data
 from decentralized.api.inputs.data_choice import hold_data, unpack_column
-from decentralized.api.inputs.given_parts import Gathered, fill_owners
 from decentralized.api.inputs.held_data import HeldData
 from decentralized.api.inputs.leases import register_entry
 from decentralized.api.inputs.loaders import weigh_classes
-from decentralized.api.inputs.user_data import GivenData, check_shape, register_data
+from decentralized.api.inputs.user_data import register_data
 from decentralized.api.inputs.user_frames import Frames
 from decentralized.api.keywords import make_arguments
 from decentralized.api.module_inputs import find_start_reading, fit_inputs
 from decentralized.api.own_ideas import register_ideas, reopen_ideas
 from decentralized.api.run_object import Run
 from decentralized.api.user_graph import match_owners, register_graph, reopen_graph
+from decentralized.arrays.array_data import GivenData, check_shape
+from decentralized.arrays.given_parts import Gathered, fill_owners
 from decentralized.communication.graph_objects import count_dimensions
 from decentralized.data.core.arrays import Arrays, ReadOptions
 from decentralized.data.dataset_loader import Dataset

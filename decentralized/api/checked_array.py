@@ -11,8 +11,8 @@ import numpy as np
 import pandas as pd
 
 from decentralized.api.inputs.data_choice import has_media
-from decentralized.api.inputs.user_data import GivenData
 from decentralized.api.inputs.user_texts import are_texts, find_text_column
+from decentralized.arrays.array_data import GivenData
 from decentralized.data.dataset_loader import Dataset
 from decentralized.extras.checked.checked_reading import choose_table_options
 from decentralized.extras.checked.user_table import read_user_table

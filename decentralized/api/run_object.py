@@ -24,12 +24,13 @@ from decentralized.api.correction_table import EARLIER
 from decentralized.api.inputs.leases import Lease, find_lease
 from decentralized.api.inputs.new_inputs import find_files, find_texts, list_input_columns, make_inputs, unpack_inputs
 from decentralized.api.inputs.query_labels import number_labels, split_labels
-from decentralized.api.inputs.user_data import GivenData, read_names
 from decentralized.api.inputs.user_series import forecast_series
 from decentralized.api.keywords import drop_other_jobs, make_arguments, name_keywords, refuse_target
 from decentralized.api.own_ideas import ask_for_explanation, ask_for_method, name_method, register_ideas
 from decentralized.api.own_student import check_student_inputs, record_student
 from decentralized.api.user_network import find_kept_network, restore_network
+from decentralized.arrays.array_data import GivenData
+from decentralized.arrays.given_labels import read_names
 from decentralized.attribution.own_scores import accept_rows
 from decentralized.attribution.worker_harm import COLUMNS
 from decentralized.extras.explain import cut_texts, explain, find_queries, list_values, score_by_explainer

@@ -13,8 +13,8 @@ import numpy as np
 import pandas as pd
 
 from decentralized.data.core.arrays import ReadOptions
+from decentralized.data.labelling.cheap_labels import MARKS
 from decentralized.data.labelling.spellings import spell_plainly
-from decentralized.extras.annotations.missing_labels import MARKS
 from decentralized.extras.tables.files.notation import NO_NUMBER, read_categories, spell_category, write_cells
 from decentralized.extras.tables.files.table_files import Table
 from decentralized.storage.cleaned_columns import ADDED, CALLED_WRONG

@@ -19,6 +19,7 @@ from typing import Any
 
 import numpy as np
 
+from decentralized.data.labelling.cheap_labels import are_probabilities
 from decentralized.extras.tables.files.cell_values import LARGEST
 from decentralized.extras.tables.files.nested_cells import NestedCell, read_cell, write_cell
 from decentralized.extras.tables.files.notation import UNKNOWN
@@ -34,7 +35,6 @@ TAG = re.compile(r"[BI]-[A-Z]")  # of a token, as in B-PER
 NONE = "none"  # what samples without any label are called
 SEPARATORS = "#|"
 REPEATING = 0.1  # share of the lists with a name twice, from which on they are votes
-ROUNDING = 0.02  # of the sum of printed probabilities
 
 
 class AnswersCell(NestedCell):
@@ -187,18 +187,6 @@ def _choose_by_scores(cells: list[str], names: list[str], scores_DC: np.ndarray,
     chosen = [[(name,) for name in np.compress(is_likeliest_C, names).tolist()] for is_likeliest_C in is_likeliest_DC]
     note = f"{column} has probabilities: the likeliest class of each row is its label"
     return dict(zip(cells, chosen, strict=True)), note
-
-
-def are_probabilities(scores_DC: np.ndarray) -> bool:
-    """Return whether each row of numbers is a distribution over at least two classes."""
-    is_distribution = (scores_DC >= 0).all() and np.allclose(scores_DC.sum(1), 1, atol=ROUNDING)
-    return scores_DC.shape[1] > 1 and bool(is_distribution)
-
-
-def are_soft_labels(trained: np.ndarray, held_out: np.ndarray) -> bool:
-    """Return whether training labels lie between 0 and 1, while the held-out ones are just these two."""
-    are_shares = ((trained >= 0) & (trained <= 1)).all() and not np.isin(trained, (0, 1)).all()
-    return bool(are_shares) and set(held_out.tolist()) == {0, 1}
 
 
 # ---- cells with several labels -----------------------------------------------------------------------------------

@@ -16,8 +16,9 @@ import numpy as np
 import pandas as pd
 
 from decentralized.data.core.file_search import listed
+from decentralized.data.labelling.cheap_labels import MARKS, find_abstentions
 from decentralized.extras.annotations.label_lists import NONE, Answer, Answers, read_answers, write_answer
-from decentralized.extras.annotations.missing_labels import MARKS, find_abstentions, list_missing_labels
+from decentralized.extras.annotations.missing_labels import list_missing_labels
 from decentralized.extras.tables.files.cell_values import MISSING
 from decentralized.extras.tables.files.notation import UNKNOWN, spell_category, spell_value
 from decentralized.utils.errors import UsageError

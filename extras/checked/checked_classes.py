@@ -9,8 +9,8 @@ from collections.abc import Collection, Sequence
 from dataclasses import replace
 
 from decentralized.data.core.file_search import listed
+from decentralized.data.labelling.cheap_labels import MARKS
 from decentralized.data.labelling.spellings import match_spellings
-from decentralized.extras.annotations.missing_labels import MARKS
 from decentralized.extras.checked.checked_rows import CheckedRow
 from decentralized.extras.corrections.label_cells import NameIndex, spell_loosely
 from decentralized.extras.tables.roles.label_columns import read_classes

@@ -11,9 +11,9 @@ from pathlib import Path
 
 from decentralized.data.core.file_search import displayable, listed, say_skipped, suffix_of
 from decentralized.data.labelling import sample_list
+from decentralized.data.labelling.cheap_labels import find_abstentions
 from decentralized.data.labelling.part_names import MistypedPart, name_parts, say_parts
 from decentralized.data.labelling.sample_list import Found, Kind, Sample
-from decentralized.extras.annotations.missing_labels import find_abstentions
 from decentralized.extras.file_tables.file_index import FileIndex
 from decentralized.extras.file_tables.table_of_files import (
     TableReport,

@@ -19,9 +19,15 @@ from decentralized.extras.file_tables.table_of_files import (
     list_label_tables,
     read_label_table,
 )
+from decentralized.extras.tables.columns.row_sources import tabulate_frame
 from decentralized.extras.tables.files.notation import write_cells
 from decentralized.extras.tables.roles.column_roles import ColumnRoles, find_name
 from decentralized.utils.errors import UsageError
+
+
+def read_array_details(arrays: pd.DataFrame, options: ReadOptions) -> pd.DataFrame | None:
+    """Return the details of samples that are given as arrays, as text."""
+    return select_details(tabulate_frame(arrays).cells, (), options)
 
 
 def select_details(cells: pd.DataFrame, used: Collection[str | None], options: ReadOptions) -> pd.DataFrame:

@@ -19,8 +19,8 @@ from decentralized.data.core.digests import digest_samples
 from decentralized.data.core.holdout import choose_strata, draw_by_content, validation_split
 from decentralized.data.core.sample_groups import list_groups
 from decentralized.data.duplicates import find_copies, say_shared_copies
+from decentralized.data.labelling.sample_parts import TEST_SHARE
 from decentralized.data.tasks.classification import Classification
-from decentralized.extras.tables.columns.row_parts import TEST_SHARE
 from decentralized.utils.process.notes import Note, NoteKind, get_kind
 from decentralized.utils.wording import count_noun
 

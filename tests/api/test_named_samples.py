@@ -10,7 +10,7 @@ import torch
 
 import decentralized as dl
 from decentralized.api.inputs.chosen_rows import save_choice
-from decentralized.api.inputs.user_data import GivenData
+from decentralized.arrays.array_data import GivenData
 from decentralized.data.dataset_loader import Dataset
 from decentralized.data.id_lists import check_stamp, stamp_data
 from decentralized.data.tasks.classification import Classification

@@ -16,8 +16,10 @@ from torch import nn
 
 import decentralized as dl
 from decentralized import main_pruned
-from decentralized.api.inputs.user_data import read_names, register_data, store_inputs, take_columns
+from decentralized.api.inputs.user_data import register_data, store_inputs
 from decentralized.api.modules.code_digest import digest_code
+from decentralized.arrays.given_inputs import take_columns
+from decentralized.arrays.given_labels import read_names
 from decentralized.data.core.arrays import Arrays
 from decentralized.data.tasks.classification import Classification
 from decentralized.utils.errors import UsageError

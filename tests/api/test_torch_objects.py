@@ -12,7 +12,7 @@ from torch.utils.data import DataLoader, Subset, WeightedRandomSampler
 import decentralized as dl
 from decentralized.api import take_data
 from decentralized.api.inputs.containers import gather_data
-from decentralized.api.inputs.given_parts import read_single_labels
+from decentralized.arrays.given_parts import read_single_labels
 from decentralized.utils.errors import UsageError
 from tests.api.small_data import QUICK, make_blobs
 from tests.peers.teams import write_images

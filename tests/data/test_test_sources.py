@@ -9,7 +9,8 @@ import pytest
 import torch
 from PIL import Image
 
-from decentralized.api.inputs.user_data import GivenData, register_data
+from decentralized.api.inputs.user_data import register_data
+from decentralized.arrays.array_data import GivenData
 from decentralized.data import dataset_loader
 from decentralized.data.core.arrays import Arrays, Owners
 from decentralized.data.dataset_loader import load_dataset

@@ -26,7 +26,7 @@ FOLDERS = """
     training/measuring training scoring
     visualization/drawing visualization/reading visualization/plots visualization/report visualization
     labels labels/returned
-    pruning/rules pruning/choosing pruning/stage2 pruning/outputs pruning pruning/jobs experiments
+    pruning/rules pruning/choosing pruning/stage2 pruning/outputs pruning pruning/jobs experiments decentralized/arrays
     extras/tables/files extras/annotations extras/annotations/exports extras/tables/roles extras/tables/columns
     extras/tables extras/file_tables extras/image_collections extras/hub extras/texts extras/audio extras/time_series
     extras/corrections extras/checked extras/simple_models extras/personal extras/checked/refit extras/judge

@@ -73,6 +73,17 @@ def test_a_folder_of_images_is_trained_and_pruned(core):
     assert "dark/0.png" in (core / "results/photos/cleaned.csv").read_text()
 
 
+@pytest.mark.slow
+def test_a_file_of_arrays_is_trained_and_pruned(core):
+    labels = np.arange(120) % 2
+    images = np.random.default_rng(0).integers(0, 150, (120, 8, 8)) + 100 * labels[:, None, None]
+    images[-4:] = images[:4]
+    np.savez(core / "images.npz", X=images.astype(np.uint8), y=labels)
+    flags = "--dataset_path images.npz --num_workers 2 --epochs 2 --run_name arrays --train_ratio 0.5 --no-plots"
+    run_in(core, ["main_pruned.py", *flags.split()])
+    assert "row 5," in (core / "results/arrays/cleaned.csv").read_text()
+
+
 def test_the_core_calls_each_function_of_the_extras_by_a_name_that_exists():
     files = [path for name in {*TOP_LEVEL, "decentralized"} - DELETED for path in (ROOT / name).rglob("*.py")]
     called = {name for path in files for name in re.findall(r'call_extra(?:\(|, )"(\w+)"', path.read_text())}

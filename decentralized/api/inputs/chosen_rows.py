@@ -9,7 +9,7 @@ from typing import Any
 import numpy as np
 import pandas as pd
 
-from decentralized.api.inputs.user_data import GivenData
+from decentralized.arrays.array_data import GivenData
 from decentralized.data.dataset_loader import Dataset
 from decentralized.data.id_lists import stamp_data
 from decentralized.storage.run_files import write_atomically

@@ -14,7 +14,7 @@ from dataclasses import replace
 
 import numpy as np
 
-from decentralized.api.inputs.given_parts import Numbering, Numbers, Part, read_single_labels
+from decentralized.arrays.given_parts import Numbering, Numbers, Part, read_single_labels
 from decentralized.data.core.file_search import listed
 
 

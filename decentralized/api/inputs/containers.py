@@ -16,33 +16,29 @@ from torch.utils.data import DataLoader
 
 from decentralized.api.inputs.class_numbers import match_classes
 from decentralized.api.inputs.dataset_classes import find_numberings
-from decentralized.api.inputs.given_parts import (
+from decentralized.api.inputs.loaders import follow_loader
+from decentralized.api.inputs.sample_records import choose_fields, is_dataset, is_hub_data, is_like_dataset, read_fields
+from decentralized.arrays.given_parts import (
     FORMS,
     Gathered,
     Part,
+    Splits,
     are_words,
     check_labels_fit,
     convert_array,
     describe_object,
+    gather_splits,
     is_scalar,
     join_parts,
     list_objects,
     make_part,
     make_plain,
-)
-from decentralized.api.inputs.loaders import follow_loader
-from decentralized.api.inputs.sample_records import (
-    choose_fields,
-    is_dataset,
-    is_hub_data,
-    is_like_dataset,
     name_owners,
-    read_fields,
 )
 from decentralized.data.core.arrays import ReadOptions
 from decentralized.data.core.file_search import listed
 from decentralized.data.labelling.folder_layouts import labelled_files
-from decentralized.data.labelling.part_names import VALIDATION_AS_TEST, name_part_keys, say_parts
+from decentralized.data.labelling.part_names import name_part_keys, say_parts
 from decentralized.data.labelling.sample_list import MANIFEST, Kind
 from decentralized.data.labelling.sample_parts import draw_test_by_name
 from decentralized.data.readers.image_folders import IMAGES
@@ -53,7 +49,6 @@ from decentralized.extras.tables.columns.row_sources import match_sources, read_
 from decentralized.extras.tables.roles.column_roles import LABEL_NAMES, TEXT_COLUMNS, RoleRequest
 from decentralized.utils.errors import UsageError
 
-Splits = dict[str, Part]  # by train, val and test
 Flags = Mapping[str, Any]
 
 
@@ -69,22 +64,7 @@ def gather_data(data: Any, owners: Any = None, flags: Flags | None = None) -> Ga
         notes.append("the sampler of validation or test data is not used: each of their samples counts once")
     if owners is not None:
         splits = _add_owners(splits, owners)
-    if "val" in splits and "test" not in splits:
-        splits["test"] = splits.pop("val")
-        notes.append(VALIDATION_AS_TEST)
-    train = splits["train"]
-    if val := splits.get("val"):
-        train = join_parts({"train": train, "validation": replace(val, names=_mark_validation(val.names))})
-        train = replace(train, val_count=len(val.names), balanced_count=splits["train"].balanced_count)
-    parts = [train, splits["test"]] if "test" in splits else [train]
-    return Gathered(parts, list(dict.fromkeys(notes)))
-
-
-def _mark_validation(names: pd.Index) -> pd.Index:
-    """Return names that differ from those of the training samples."""
-    if not isinstance(names, pd.MultiIndex):
-        return pd.Index([f"validation {name}" for name in names])
-    return pd.MultiIndex.from_tuples([(*name[:-1], f"validation {name[-1]}") for name in names], names=names.names)
+    return gather_splits(splits, notes)
 
 
 def _read_splits(data: Any, flags: Flags, notes: list[str]) -> Splits:

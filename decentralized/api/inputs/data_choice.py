@@ -9,13 +9,13 @@ from typing import Any
 import pandas as pd
 from PIL import Image
 
-from decentralized.api.inputs.given_parts import Gathered, get_shape, list_objects
 from decentralized.api.inputs.held_data import HeldData
 from decentralized.api.inputs.sample_records import choose_fields, list_ignored
 from decentralized.api.inputs.user_frames import collect_frames
 from decentralized.api.inputs.user_media import Clips, Media, Pictures, find_media
 from decentralized.api.inputs.user_series import TimeSeries, has_series
 from decentralized.api.inputs.user_texts import Texts, are_texts, has_texts
+from decentralized.arrays.given_parts import Gathered, get_shape, list_objects
 from decentralized.data.core.held_files import HeldFile
 from decentralized.extras.audio.audio import RATE
 from decentralized.extras.tables.files.nested_cells import simplify

@@ -12,9 +12,9 @@ from typing import Any
 import numpy as np
 from torch.utils.data import ConcatDataset, DataLoader, Subset
 
-from decentralized.api.inputs.given_parts import Numbering, Numbers, Part, read_single_labels
 from decentralized.api.inputs.loaders import open_loader
 from decentralized.api.inputs.sample_records import is_like_dataset
+from decentralized.arrays.given_parts import Numbering, Numbers, Part, read_single_labels
 
 ROW_LISTS = ("indices", "idxs", "idx", "ids")  # how a Subset and its home-made copies call the rows that they choose
 

@@ -12,9 +12,9 @@ import numpy as np
 import pandas as pd
 from pandas.api.types import infer_dtype
 
-from decentralized.api.inputs.given_parts import Gathered
 from decentralized.api.inputs.leases import register_entry
-from decentralized.api.inputs.user_data import GivenData, order_owners
+from decentralized.arrays.array_data import GivenData, order_owners
+from decentralized.arrays.given_parts import Gathered
 from decentralized.data.core.arrays import ReadOptions
 from decentralized.extras.tables.columns.cell_counts import FEW
 from decentralized.extras.tables.feature_table import TableData

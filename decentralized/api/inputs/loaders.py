@@ -20,7 +20,7 @@ from torch.utils.data import (
     default_collate,
 )
 
-from decentralized.api.inputs.given_parts import MOST_WHOLE, Gathered, Part, convert_array, read_single_labels
+from decentralized.arrays.given_parts import MOST_WHOLE, Gathered, Part, convert_array, read_single_labels
 from decentralized.utils.errors import UsageError
 
 NEARLY_EQUAL = 1.25  # the ratio of two classes' total weights; programs often count the classes before they split

@@ -14,7 +14,11 @@ import pandas as pd
 from PIL import Image
 from torch import Tensor
 
-from decentralized.api.inputs.given_parts import (
+from decentralized.api.inputs.sample_records import choose_fields, is_dataset, read_fields, stack_inputs
+from decentralized.api.inputs.user_data import store_inputs
+from decentralized.api.inputs.user_media import hold_files
+from decentralized.api.inputs.user_texts import find_text_column
+from decentralized.arrays.given_parts import (
     UnfitInputs,
     are_words,
     convert_array,
@@ -25,10 +29,6 @@ from decentralized.api.inputs.given_parts import (
     make_plain,
     measure_shapes,
 )
-from decentralized.api.inputs.sample_records import choose_fields, is_dataset, read_fields, stack_inputs
-from decentralized.api.inputs.user_data import store_inputs
-from decentralized.api.inputs.user_media import hold_files
-from decentralized.api.inputs.user_texts import find_text_column
 from decentralized.data.core.file_search import listed
 from decentralized.data.core.held_files import HeldFile
 from decentralized.data.readers.image_folders import IMAGES

@@ -17,9 +17,9 @@ from torch import Tensor
 from torch.utils.data import ConcatDataset, DataLoader
 
 from decentralized.api.inputs.dataset_classes import find_numberings, find_wrapped, read_numbers
-from decentralized.api.inputs.given_parts import Numbers, Part, convert_array, is_scalar
 from decentralized.api.inputs.sample_records import choose_fields, is_dataset, read_fields
 from decentralized.api.inputs.streamed_samples import ARRAYS, TARGET_KEYS, Batch, Stream
+from decentralized.arrays.given_parts import Numbers, Part, convert_array, is_scalar
 from decentralized.data.core.file_search import listed
 from decentralized.extras.tables.files.nested_cells import write_cell
 from decentralized.utils.errors import UsageError

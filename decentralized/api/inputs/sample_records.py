@@ -19,7 +19,8 @@ from PIL import Image
 from torch import Tensor
 from torch.utils.data import DataLoader, Dataset
 
-from decentralized.api.inputs.given_parts import (
+from decentralized.api.inputs.loaders import open_loader
+from decentralized.arrays.given_parts import (
     COPIES,
     JOIN,
     Part,
@@ -28,8 +29,8 @@ from decentralized.api.inputs.given_parts import (
     is_scalar,
     make_part,
     measure_shapes,
+    name_owners,
 )
-from decentralized.api.inputs.loaders import open_loader
 from decentralized.data.core.arrays import ReadOptions
 from decentralized.data.core.file_search import listed
 from decentralized.data.core.held_files import HeldFile
@@ -375,15 +376,3 @@ def stack_inputs(values: Any) -> Any:
             return [np.asarray(one, np.float32) for one in values]
         raise UsageError(f"the input of each sample is {describe_object(first)} with several inputs: {JOIN}.")
     return values
-
-
-def name_owners(values: Any) -> np.ndarray:
-    """Return the name of each sample's owner. Raises UsageError where one is missing."""
-    owners = convert_array(values, "owners")
-    owners = owners[:, 0] if owners.shape[1:] == (1,) else owners
-    if owners.ndim != 1:
-        raise UsageError(f"owners is {describe_object(values)}: pass the name or the number of each sample's owner.")
-    names = [str(int(one) if isinstance(one, float) and one.is_integer() else one).strip() for one in owners.tolist()]
-    if missing := int((pd.isna(np.asarray(values, object).ravel()) | (np.array(names) == "")).sum()):
-        raise UsageError(f"{missing:,} samples have no owner: name one, or remove them.")
-    return np.array(names, object)

@@ -10,9 +10,9 @@ import numpy as np
 import pandas as pd
 
 from decentralized.api.inputs.containers import gather_data
-from decentralized.api.inputs.given_labels import guess_frame_label
-from decentralized.api.inputs.given_parts import Gathered, Part, convert_array, fill_owners
 from decentralized.api.inputs.held_data import HeldData, keep_whole_classes, list_cells, spell_classes
+from decentralized.arrays.given_labels import guess_frame_label
+from decentralized.arrays.given_parts import Gathered, Part, convert_array, fill_owners
 from decentralized.data.core.arrays import ReadOptions
 from decentralized.extras.tables.columns.column_file import request_features
 from decentralized.extras.tables.columns.row_sources import Source, tabulate_frame

@@ -14,10 +14,10 @@ import numpy as np
 import torch
 from PIL import Image, ImageOps
 
-from decentralized.api.inputs.given_labels import NO_LABEL, settle_classes
-from decentralized.api.inputs.given_parts import Gathered, convert_array, describe_object, list_objects, measure_shapes
 from decentralized.api.inputs.held_data import HeldData
-from decentralized.api.inputs.user_data import find_owners, read_labels, shape_targets
+from decentralized.arrays.array_data import find_owners
+from decentralized.arrays.given_labels import NO_LABEL, read_labels, settle_classes, shape_targets
+from decentralized.arrays.given_parts import Gathered, convert_array, describe_object, list_objects, measure_shapes
 from decentralized.data.core.arrays import Arrays, ReadOptions
 from decentralized.data.core.held_files import HeldFile, read_content
 from decentralized.data.core.near_copies import group_if_images

@@ -13,10 +13,10 @@ import numpy as np
 import pandas as pd
 
 from decentralized.api.inputs.containers import gather_data
-from decentralized.api.inputs.given_parts import Gathered, Part, describe_object
 from decentralized.api.inputs.held_data import HeldData, list_cells
-from decentralized.api.inputs.user_data import GivenData
 from decentralized.api.inputs.user_frames import has_own_names, tabulate_part
+from decentralized.arrays.array_data import GivenData
+from decentralized.arrays.given_parts import Gathered, Part, describe_object
 from decentralized.data.core.arrays import ReadOptions
 from decentralized.extras.annotations.exports.tools import is_export
 from decentralized.extras.tables.columns.row_sources import tabulate_frame

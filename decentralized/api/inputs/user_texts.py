@@ -11,9 +11,9 @@ from typing import Any
 import numpy as np
 import pandas as pd
 
-from decentralized.api.inputs.given_parts import Gathered, are_words, describe_object, list_objects
 from decentralized.api.inputs.held_data import HeldData, keep_whole_classes, list_cells, spell_classes
 from decentralized.api.inputs.user_frames import add_owner_column, join_labels, tabulate_part
+from decentralized.arrays.given_parts import Gathered, are_words, describe_object, list_objects
 from decentralized.data.core.arrays import NOBODY, ReadOptions
 from decentralized.data.core.file_search import listed
 from decentralized.data.labelling.sample_list import PART_COLUMNS, Sample

@@ -15,10 +15,10 @@ import pandas as pd
 
 from decentralized.data.core.arrays import ReadOptions
 from decentralized.data.core.file_search import listed
+from decentralized.data.labelling.cheap_labels import are_soft_labels
 from decentralized.extras.annotations import annotation_columns
 from decentralized.extras.annotations.exports.tools import read_exports
 from decentralized.extras.annotations.label_copies import find_checked_columns
-from decentralized.extras.annotations.label_lists import are_soft_labels
 from decentralized.extras.annotations.voting import LabelRows, LabelRules, has_plain_labels, settle_labels
 from decentralized.extras.tables.columns.description import FEATURES
 from decentralized.extras.tables.columns.guesses import names_classes

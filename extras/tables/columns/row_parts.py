@@ -18,6 +18,7 @@ from decentralized.data.core.arrays import NOBODY, Owners
 from decentralized.data.core.file_search import displayable, listed, say_skipped
 from decentralized.data.labelling.part_names import WITHOUT_TEST, check_part_cells
 from decentralized.data.labelling.sample_list import PARTS
+from decentralized.data.labelling.sample_parts import TEST_SHARE
 from decentralized.data.tasks.task import Task
 from decentralized.extras.annotations.missing_labels import list_missing_labels
 from decentralized.extras.tables.columns.description import FEATURES, LABELS, LEFT_OUT, Column
@@ -35,8 +36,6 @@ from decentralized.storage import recorded_columns
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.notes import Note, NoteKind
 from decentralized.utils.wording import shortened
-
-TEST_SHARE = 0.2  # of the rows, where nothing says which are for testing
 
 
 @dataclass(frozen=True)

@@ -11,10 +11,10 @@ import numpy as np
 import pandas as pd
 
 from decentralized.data.core.file_search import listed
+from decentralized.data.labelling.cheap_labels import are_probabilities
 from decentralized.data.labelling.part_names import check_part_cells
 from decentralized.data.labelling.sample_list import PART_COLUMNS, PARTS
 from decentralized.extras.annotations.annotation_columns import OF_EACH_ANNOTATOR, find_columns
-from decentralized.extras.annotations.label_lists import are_probabilities
 from decentralized.extras.annotations.missing_labels import list_missing_labels
 from decentralized.extras.tables.files.cell_values import MISSING, numbers
 from decentralized.extras.tables.files.nested_cells import NestedCell, read_cell

@@ -17,12 +17,11 @@ from torch import Tensor
 from decentralized.data.core.arrays import ReadOptions
 from decentralized.data.core.file_search import listed
 from decentralized.data.core.pixel_scales import match_pixel_scales
-from decentralized.extras.annotations.label_lists import are_probabilities
-from decentralized.extras.file_tables.sample_details import select_details
-from decentralized.extras.tables.columns.row_sources import tabulate_frame
-from decentralized.extras.tables.files.table_files import Table
+from decentralized.data.labelling.cheap_labels import are_probabilities
+from decentralized.data.labelling.part_names import VALIDATION_AS_TEST
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.machine import memory
+from decentralized.utils.registry import call_extra
 
 FORMS = (
     "pass (X, y), (X, y, X_test, y_test), a DataFrame with a label column, a Dataset of PyTorch or Hugging Face, a "
@@ -68,7 +67,7 @@ class Part:
     names: pd.Index
     owners: np.ndarray | None = None
     val_count: int = 0
-    file: Table | None = None
+    file: Any = None
     input_field: str | None = None
     owner_order: tuple[str, ...] = ()
     drawn_from: frozenset[str] = frozenset()
@@ -80,6 +79,9 @@ class Part:
     def list_splits(self, name: str) -> list[str]:
         """Return what each sample is for, in a part of this name."""
         return [name] * (len(self.names) - self.val_count) + ["val"] * self.val_count
+
+
+Splits = dict[str, Part]  # by train, val and test
 
 
 @dataclass(eq=False)
@@ -117,7 +119,7 @@ class Gathered:
     def list_details(self, options: ReadOptions) -> pd.DataFrame | None:
         """Return the further columns of the samples of all parts as text, or None if there are none."""
         details = _join_details(self.parts)
-        return None if details is None else select_details(tabulate_frame(details).cells, (), options)
+        return None if details is None else call_extra("read_array_details", details, options)
 
     def name_samples(self) -> list[str]:
         """Return what the records of a run call each sample of all parts; no two are alike."""
@@ -127,6 +129,38 @@ class Gathered:
             for k, name in enumerate(part.names)
         ]
         return names if len(set(names)) == len(names) else [f"{name} (number {k})" for k, name in enumerate(names)]
+
+
+def gather_splits(splits: Splits, notes: list[str]) -> Gathered:
+    """Return the samples for training with those for validation last, and those for testing."""
+    if "val" in splits and "test" not in splits:
+        splits["test"] = splits.pop("val")
+        notes.append(VALIDATION_AS_TEST)
+    train = splits["train"]
+    if val := splits.get("val"):
+        train = join_parts({"train": train, "validation": replace(val, names=_mark_validation(val.names))})
+        train = replace(train, val_count=len(val.names), balanced_count=splits["train"].balanced_count)
+    parts = [train, splits["test"]] if "test" in splits else [train]
+    return Gathered(parts, list(dict.fromkeys(notes)))
+
+
+def _mark_validation(names: pd.Index) -> pd.Index:
+    """Return names that differ from those of the training samples."""
+    if not isinstance(names, pd.MultiIndex):
+        return pd.Index([f"validation {name}" for name in names])
+    return pd.MultiIndex.from_tuples([(*name[:-1], f"validation {name[-1]}") for name in names], names=names.names)
+
+
+def name_owners(values: Any) -> np.ndarray:
+    """Return the name of each sample's owner. Raises UsageError where one is missing."""
+    owners = convert_array(values, "owners")
+    owners = owners[:, 0] if owners.shape[1:] == (1,) else owners
+    if owners.ndim != 1:
+        raise UsageError(f"owners is {describe_object(values)}: pass the name or the number of each sample's owner.")
+    names = [str(int(one) if isinstance(one, float) and one.is_integer() else one).strip() for one in owners.tolist()]
+    if missing := int((pd.isna(np.asarray(values, object).ravel()) | (np.array(names) == "")).sum()):
+        raise UsageError(f"{missing:,} samples have no owner: name one, or remove them.")
+    return np.array(names, object)
 
 
 def fill_owners(part: Part) -> np.ndarray:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import argparse
 import contextlib
 import re
 from dataclasses import replace
@@ -11,15 +10,11 @@ from pathlib import Path
 import numpy as np
 import pandas as pd
 
-from decentralized.api.inputs.containers import gather_data
-from decentralized.api.inputs.given_parts import Part, make_part
-from decentralized.api.inputs.sample_records import name_owners
-from decentralized.api.inputs.user_data import GivenData, check_shape, read_data, store_inputs
+from decentralized.arrays.array_data import GivenData, check_shape, read_parts
+from decentralized.arrays.given_parts import Part, gather_splits, make_part, name_owners
 from decentralized.data.core.arrays import Arrays, ReadOptions
 from decentralized.data.core.file_search import displayable, listed
 from decentralized.data.labelling.sample_list import PARTS
-from decentralized.extras.prediction.classify import say_classes
-from decentralized.training.prediction.trained_model import TrainedModel
 from decentralized.utils.errors import UsageError, unknown_name
 
 INPUTS, LABELS = "inputs", "labels"
@@ -44,17 +39,9 @@ def find_usual_network(path: Path) -> str | None:
     return _read_samples(path, ReadOptions(separate_tests=False)).usual_model
 
 
-def print_predictions(model: TrainedModel, arguments: argparse.Namespace) -> int:
-    """Print a line for each input in the files, and return the exit code."""
-    for file in arguments.files:
-        arrays = {name: array for (_, role), (name, array) in _load_arrays(Path(file)).items() if role == INPUTS}
-        if not arrays:
-            raise UsageError(f"{displayable(file)} has no inputs: save them with numpy.savez(FILE, X=X).")
-        for name, array in arrays.items():
-            samples = store_inputs(array, model.input_shape, model.reading)
-            sources = [f"{displayable(file)} {name}[{row}]" for row in range(len(samples))]
-            say_classes(model, sources, samples, arguments.top)
-    return 0
+def load_inputs(path: Path) -> dict[str, np.ndarray]:
+    """Return the arrays of a file that hold inputs, by their names."""
+    return {name: array for (_, role), (name, array) in _load_arrays(path).items() if role == INPUTS}
 
 
 def _read_samples(path: Path, options: ReadOptions) -> GivenData:
@@ -67,14 +54,14 @@ def _read_samples(path: Path, options: ReadOptions) -> GivenData:
                 raise UsageError(f"{displayable(str(path))} has no {role} for its part '{part}': {ADVICE}.")
     owner, group = (_find_role(arrays, options, flag) for flag in ("owner_column", "group_column"))
     try:
-        gathered = gather_data({part: _make_part(arrays, part, owner, group) for part in parts})
-        samples = read_data(gathered, options=replace(options, group_column=group))
+        gathered = gather_splits({part: _make_part(arrays, part, owner, group) for part in parts}, [])
+        samples = read_parts(gathered, replace(options, group_column=group))
         check_shape(samples)
     except UsageError as error:
         raise UsageError(f"{displayable(str(path))}: {error}") from error
     unused = [name for (_, role), (name, _) in arrays.items() if role not in (INPUTS, LABELS, owner, group)]
     notes = [f"arrays that are neither inputs nor labels are not trained on: {listed(unused, 6)}"] if unused else []
-    return replace(samples, arrays=replace(samples.arrays, notes=(*samples.arrays.notes, *notes)))
+    return samples.add_notes(notes)
 
 
 def _find_role(arrays: Named, options: ReadOptions, flag: str) -> str | None:

@@ -1,0 +1,1 @@
+"""Make a data set of arrays, which a program passes or a .npz file holds."""
