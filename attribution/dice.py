@@ -68,15 +68,3 @@ def differentiate_pairs(trajectory: Trajectory, t: int, hops: int) -> Tensor:
         for k in range(trajectory.num_workers)
     ]
     return torch.stack(columns, 1).double().cpu()
-
-
-def replay_states(trajectory: Trajectory, t: int, hops: int, target: str) -> tuple[list[Tensor], list[Tensor]]:
-    """Return the rows [N, D] before steps t .. t + hops, and the gradients of the objective there."""
-    states = [rows_ND.clone() for _, rows_ND in trajectory.forwards(range(t, t + hops + 1))]
-    with allow_sampling(trajectory, t):
-        return states, [compute_objective(trajectory, rows_ND, target)[1] for rows_ND in states]
-
-
-def compute_direction(trajectory: Trajectory, t: int, states: list[Tensor], gradients: list[Tensor]) -> Tensor:
-    """Return :func:`propagate_gradients` of given gradients. With only the last, that is ``cascade`` up to t + r."""
-    return propagate_gradients(trajectory, t, states, lambda s: gradients[s].clone())

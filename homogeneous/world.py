@@ -169,11 +169,6 @@ class Walking:
         """The task's first metric of each walk's model."""
         return np.array([measured[-1][0] for measured in self.measured])
 
-    @property
-    def loss_M(self) -> np.ndarray:
-        """The validation loss of each."""
-        return np.array([measured[-1][1] for measured in self.measured])
-
     def remember(self, walk: dict[str, Any]) -> None:
         """What a walk that has ended measured, as its line in episodes.jsonl has it."""
         for hops, values in enumerate(walk["measured"]):

@@ -28,7 +28,6 @@ class Training(NamedTuple):
 
     flags: str
     images: int = 5000
-    validation_images: int = VALIDATION_IMAGES
 
 
 class Accuracies(NamedTuple):
@@ -64,7 +63,7 @@ def train_once(cifar: str, results: Path, name: str, training: Training) -> Accu
 def offer_images(cifar: str, results: Path, training: Training) -> list[str]:
     """Return the flags that read the images. Arrays get the name of the published data set, and so its augmentation."""
     subset = "cifar10_clean"
-    register_images(cifar, subset, range(training.images), range(TEST_IMAGES), training.validation_images)
+    register_images(cifar, subset, range(training.images), range(TEST_IMAGES), VALIDATION_IMAGES)
     DATASETS["cifar10"] = DATASETS[subset]
     unused_path = results / f"{subset}{training.images}"  # by which a command tells the subsets apart
     return ["--dataset_name", "cifar10", "--dataset_path", str(unused_path)]

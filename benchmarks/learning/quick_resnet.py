@@ -1,7 +1,6 @@
 """Measure resnet_quick on CIFAR's original images. The same command continues.
 
-    python -m benchmarks.learning.quick_resnet --cifar FOLDER             whole commands, on the test images
-    python -m benchmarks.learning.quick_resnet --cifar FOLDER --choose    candidate defaults, on validation images
+    python -m benchmarks.learning.quick_resnet --cifar FOLDER
 
 Trainings can run side by side. A time is the processor time of main.py on one thread, with its evaluations and figures.
 "central" is a plain PyTorch loop with the same network, steps, precision and total batch.
@@ -12,14 +11,11 @@ from __future__ import annotations
 import time
 from functools import partial
 from pathlib import Path
-from statistics import fmean
 
 from decentralized import main as training_command
 from decentralized.benchmarks.cifar_arrays import VAL_FRACTION, register_archives
 from decentralized.benchmarks.harness import OwnOptions, Report, benchmark, option
-from decentralized.benchmarks.learning.cifar_training import Training, load_training
 from decentralized.benchmarks.learning.from_random_weights import train_one_model
-from decentralized.benchmarks.learning.photo_defaults import CHOOSING_SEEDS, spell_settings
 from decentralized.benchmarks.stored_results import load_result
 from decentralized.benchmarks.tables import Table
 from decentralized.storage.folder_reader import RunFolder
@@ -39,25 +35,10 @@ TRAININGS = {
     **{f"cnn_{name}": f"--model cnn_quick {flags} --seed {SEEDS[0]}" for name, flags in BESIDE_CNN.items()},
 }
 
-START = {
-    "optimizer": "nesterov", "lr": 0.5, "momentum": 0.6, "wd": 0.001, "batch_size": 32, "scheduler": "cosine",
-    "augment": "flip",
-}  # fmt: skip
-LINEAR: dict[str, object] = {"scheduler": "linear"}
-CANDIDATES: tuple[dict[str, object], ...] = (  # what each changes
-    {},
-    LINEAR,
-    LINEAR | {"wd": 0.004},
-    LINEAR | {"lr": 0.9},
-    LINEAR | {"batch_size": 16, "wd": 0.002},
-)
-CHOOSING_IMAGES, CHOOSING_EPOCHS, VALIDATION_IMAGES = 20_000, 4, 5000
-
 
 class Options(OwnOptions):
     cifar: str = option("", "folder with cifar10.npz (benchmarks/cifar_arrays.py)")
     trainings: tuple[str, ...] = option(tuple(TRAININGS), "what to measure", names=TRAININGS)
-    choose: bool = option(False, "compare the candidates for the defaults instead")
     amp: bool = option(False, "train in bfloat16")
     results_dir: str = option("results/benchmarks/quick_resnet", "where the trainings and the results are stored")
 
@@ -67,30 +48,12 @@ def main(options: Options) -> Report:
     """Measure what is missing, and print all results."""
     if not Path(options.cifar, "cifar10.npz").is_file():
         raise UsageError("--cifar must be a folder with cifar10.npz.")
-    if options.choose:
-        yield from compare_candidates(options)
-        return
     yield Table(["training", "test accuracy", "processor minutes"])
     for name in options.trainings:
         run_name = f"{name}-amp" if options.amp else name
         measure = partial(measure_training, options, name, run_name)
         accuracy, seconds = load_result(Path(options.results_dir), run_name, measure)
         yield [name, f"{100 * accuracy:.2f}", f"{seconds / 60:.1f}"]
-
-
-def compare_candidates(options: Options) -> Report:
-    """Yield the validation accuracy of each candidate. A seed gives all of them the same partition."""
-    yield Table([f"changes to {spell_settings(START)}", *(f"seed {seed}" for seed in CHOOSING_SEEDS), "seconds"])
-    for changes in CANDIDATES:
-        flags = f"--model resnet_quick --epochs {CHOOSING_EPOCHS} {spell_settings(START | changes)}"
-        if options.amp:
-            flags += " --amp"
-        runs = []
-        for seed in CHOOSING_SEEDS:
-            training = Training(f"{flags} --seed {seed}", CHOOSING_IMAGES, validation_images=VALIDATION_IMAGES)
-            runs.append(load_training(options.cifar, Path(options.results_dir), training))
-        accuracies = [f"{100 * run.validation:.1f}" for run in runs]
-        yield [spell_settings(changes) or "none", *accuracies, round(fmean(run.seconds for run in runs))]
 
 
 def measure_training(options: Options, name: str, run_name: str) -> tuple[float, float]:

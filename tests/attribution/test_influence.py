@@ -11,10 +11,11 @@ from torch import nn
 from torch.func import functional_call, hessian
 
 from decentralized.attribution.adjoint import Adjoint, backpropagate_step
-from decentralized.attribution.dice import compute_direction, replay_states, score_worker_pairs
+from decentralized.attribution.dice import score_worker_pairs
 from decentralized.attribution.method import Options, compute_objective, score_samples
 from decentralized.scoring.recorded_run import RecordedRun
 from decentralized.utils.errors import WrongScores
+from decentralized.utils.influence import propagate_gradients
 from tests.runs import digits_job, final_objective, recorded, torch_gradient
 
 EXACT = [
@@ -24,6 +25,16 @@ EXACT = [
     dict(model="cnn_smooth", engine="threads", local_steps=2, augment="crop"),
 ]
 RARE = dict(class_weights="balanced", partition="preference", node_datasize=20)  # classes of 5 to 30 samples
+
+
+def replay_states(run, t, hops, target):
+    """The rows before steps t .. t + hops, and the gradients of the objective there."""
+    states = [rows_ND.clone() for _, rows_ND in run.forwards(range(t, t + hops + 1))]
+    return states, [compute_objective(run, rows_ND, target)[1] for rows_ND in states]
+
+
+def compute_direction(run, t, states, gradients):
+    return propagate_gradients(run, t, states, lambda s: gradients[s].clone())
 
 
 @pytest.fixture

@@ -118,7 +118,7 @@ def test_the_look_ahead_goes_where_the_loss_is_lowest(small):
         trial = small.walks(1)
         trial.start([0], [7])
         trial.go([0], [node])
-        losses.append(trial.loss_M[0])
+        losses.append(trial.measured[0][-1][1])
     assert best == int(np.argmin(losses))
     assert walking.looked_ahead(0, range(5)).tolist() == losses
 

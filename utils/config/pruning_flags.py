@@ -48,7 +48,6 @@ SCORING_FLAGS = {  # which also count where --stage 1 only computes scores
 WITH_TWO_FORMULAS = {"dice": ("dice_hops", "dice_rounds"), "delete": ("delete_checkpoints",)}
 
 HARMFUL = "harmful"  # a value of --drop_workers
-METHODS = (*INFLUENCE, "noprune")
 COMPARED = tuple(name for name in INFLUENCE if name not in (*BASELINES, DEEP_METHOD))
 MEANINGS = ". ".join(f"'{name}': {entry.meaning}" for name, entry in list_selections().items()).replace("%", "%%")
 SHARE_OR_AUTO: Check = (lambda v: v == AUTO if isinstance(v, str) else SHARE[0](v), f"{SHARE[1]}, or auto")
