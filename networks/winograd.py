@@ -259,4 +259,4 @@ def use_winograd(model: nn.Module) -> nn.Module:
 
 def is_faster_here() -> bool:
     """Return whether the gain is measured on this kind of processor (docs/measurements/performance.md)."""
-    return torch.backends.cpu.get_cpu_capability() == "AVX2" and torch.backends.mkl.is_available()
+    return torch.backends.cpu.get_cpu_capability() in ("AVX2", "AVX512") and torch.backends.mkl.is_available()

@@ -115,7 +115,8 @@ def test_it_does_not_act_where_it_would_be_slower_or_change_the_layout(calls):
 
 @pytest.mark.parametrize(("processor", "flags", "is_used"), [
     ("AVX2", "", True), ("AVX2", "--no-winograd", False), ("AVX2", "--dtype float64", False),
-    ("AVX2", "--no-channels_last", False), ("AVX512", "", False), ("AVX512", "--winograd", True),
+    ("AVX2", "--no-channels_last", False), ("AVX512", "", True),
+    ("DEFAULT", "", False), ("DEFAULT", "--winograd", True),
 ])  # fmt: skip
 def test_the_processor_and_the_flags_decide(processor, flags, is_used):
     with mock.patch("torch.backends.cpu.get_cpu_capability", return_value=processor):
