@@ -121,7 +121,7 @@ def report(config: Config, summary: dict[str, Any], folder: Path) -> None:
         lines = [describe_alone_comparison(comparison), sentences.describe_workers(result, None)]
     else:
         lines = [sentences.describe_workers(result, read_baseline(folder)), describe_alone_comparison(comparison)]
-    if config.protocol == "gossip" and config.recipe is None and not (config.final_average or is_robust(config)):
+    if config.protocol == "gossip" and config.recipe != "skewed" and not (config.final_average or is_robust(config)):
         lines.append(sentences.advise_on_workers(result))
     if compared := sentences.compare_forecasts(result):
         lines.append(compared[0])

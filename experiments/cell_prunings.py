@@ -18,6 +18,7 @@ from decentralized.labels.checked_samples import has_picked_checks
 from decentralized.labels.label_listing import list_caveats
 from decentralized.labels.record_store import load_record
 from decentralized.pruning.choosing.kept_samples import describe_unsound, list_unsound, select_stage2
+from decentralized.pruning.choosing.stored_tables import locate_table
 from decentralized.pruning.choosing.ties import describe_ties
 from decentralized.pruning.jobs.prune import check_ratios
 from decentralized.pruning.outputs.score_table import write_score_table
@@ -38,7 +39,7 @@ from decentralized.scoring.own_methods import (
     strip_code,
 )
 from decentralized.scoring.reliability import introduce_pruning, warn_of_guessing, warn_of_unreliable_scores
-from decentralized.scoring.score_cache import load_pruning_scores
+from decentralized.scoring.score_cache import find_stored_scores, list_score_settings, load_pruning_scores
 from decentralized.scoring.scoring_needs import plan_for_methods
 from decentralized.scoring.selections import is_top_by_default, label_selection
 from decentralized.scoring.stage1 import Stage1, check_scorable, open_stage1, run_stage1
@@ -55,6 +56,7 @@ from decentralized.storage.pruning_sentences import (
 )
 from decentralized.storage.run_files import read_partition
 from decentralized.storage.run_result import Metric
+from decentralized.storage.score_files import read_seconds
 from decentralized.storage.sentences import FIRST_TRAINING
 from decentralized.training.core.data_split import load_data, resolve_workers
 from decentralized.training.core.prepared_job import Job
@@ -62,6 +64,8 @@ from decentralized.training.measuring.guessing import is_guessing
 from decentralized.training.storage.resolve import find_pruning_folder, separate_added_checks
 from decentralized.training.storage.run_folder import lock_run_folder
 from decentralized.utils.config.pruning_flags import PruningConfig
+from decentralized.utils.config.recipes import follow_recipe
+from decentralized.utils.digest import digest_json
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.progress import say, say_once, within
 from decentralized.utils.registry import AUTO, EXACT_METHOD, OF_USERS, RANDOM_SCORES, Share, get_selection_entry
@@ -87,7 +91,7 @@ class Prunings:
         """Return the configuration of each stage 2. The controls come first, and each only once."""
         configs: list[PruningConfig] = []
         for change in self.changes if config.stage == 2 else ():
-            pruning = dataclasses.replace(config, **change)
+            pruning = follow_recipe(dataclasses.replace(config, **change))
             if pruning.prunes_by == "noprune":
                 pruning = dataclasses.replace(pruning, train_ratio=1.0)
             if config.control and pruning.train_ratio != 1:
@@ -159,6 +163,7 @@ class Prunings:
             for method in self.list_methods(config) if config.stage == 1 else ():
                 stage1.scores(method)
             stages = self.prune_all(stage1)
+            scores = describe_scores(stage1, self.list_methods(config))
         unpruned = describe_stage(STAGE1 if config.has_other_network else ALL, stage1.summary, stage1.run_dir)
         unpruned["folder"] = os.path.relpath(stage1.run_dir, stage1.folder)  # a stage 2 can be pruned again
         entry = {
@@ -167,6 +172,9 @@ class Prunings:
             "has_picked_checks": has_picked_checks(prepare_check(stage1)),
             "training": describe_stage2_training(describe_training_change(stage1)),
             "stages": [unpruned, *stages],
+            "scores": scores,
+            "samples": digest_json([config.dataset_name, config.dataset_path, stage1.job.dataset.sources])[:12],
+            "split": digest_json([stage1.job.identity["shards"], stage1.job.corruption])[:12],
         }
         return [entry]
 
@@ -208,6 +216,7 @@ class Prunings:
                 stage["over_random_scores"] = measure_difference(stage1.job.dataset.task, run_dir, control_dir)
             if ratio != 1:
                 stage |= describe_choice(variant, method, np.concatenate(read_partition(run_dir)))
+                stage |= locate_choice(variant, method, run_dir)
             stages.append(stage)
         for summary, run_dir in filter(None, on_all_samples.values()):
             stages.insert(0, describe_stage(ALL if stage1.config.has_other_network else EQUAL_STEPS, summary, run_dir))
@@ -270,6 +279,23 @@ def describe_choice(stage1: Stage1, method: str, kept_ids: np.ndarray) -> dict[s
     if tie_note and ratio != AUTO:
         notes["tie_note"] = tie_note
     return notes
+
+
+def locate_choice(stage1: Stage1, method: str, run_dir: Path) -> dict[str, str]:
+    """Return the file of the table by which a pruning has chosen."""
+    pruning = RunFolder(run_dir).read_setup()["pruning"] or {}
+    path = locate_table(stage1, stage1.label(method), str(get_selection(pruning)), pruning.get("kept_digest", ""))
+    return {"table": path.relative_to(stage1.folder).as_posix()} if path.is_file() else {}
+
+
+def describe_scores(stage1: Stage1, methods: Sequence[str]) -> dict[str, dict[str, Any]]:
+    """Return where the scores of each method lie, and how long they took."""
+    entries = {}
+    for method in methods:
+        if stored := find_stored_scores(stage1, list_score_settings(stage1, method)):  # none under --val_folds
+            path = stored[1].relative_to(stage1.folder).as_posix()
+            entries[name_with_options(stage1.config, method)] = {"path": path, "seconds": read_seconds(stored[1])}
+    return entries
 
 
 def is_stage_of(config: PruningConfig, stage: RunFolder) -> bool:

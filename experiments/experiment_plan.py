@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Generic, TypeVar
 
+from decentralized.experiments.agreement import tabulate_agreement
 from decentralized.experiments.cell_needs import plan_cells
 from decentralized.experiments.cell_runner import run_cells
 from decentralized.experiments.cell_work import Work
@@ -17,7 +18,8 @@ from decentralized.training.storage.resolve import find_pruning_folder
 from decentralized.training.storage.run_folder import find_run_folder
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.errors import UsageError
-from decentralized.visualization.experiment_page import choose_record_path, publish_experiment
+from decentralized.visualization.experiment_page import locate_beside, publish_experiment, store_experiment
+from decentralized.visualization.spreadsheet import write_table
 
 W = TypeVar("W", bound=Work)
 
@@ -45,8 +47,17 @@ def run_plan(plan: Plan[W], command: str, is_in_process: bool, has_figures: bool
         "runs": [run for cell in finished for run in describe_runs(cell, results[cell.name], plan.folder)],
         "failed": [cell.name for cell in cells if cell.name not in results],
     }
-    table = publish_experiment(plan.folder, record, has_figures)
-    return choose_record_path(plan.folder, plan.name), table
+    path = store_experiment(plan.folder, record)
+    write_agreement(path)
+    return path, publish_experiment(path, has_figures)
+
+
+def write_agreement(record_path: Path) -> None:
+    """Write agreement.csv, if the experiment has any two sets of scores to compare."""
+    table = tabulate_agreement(record_path.parent, RunFolder.read_experiment(record_path))
+    if len(table):
+        cells = table.astype(object).where(table.notna(), "")
+        write_table(locate_beside(record_path, "agreement.csv"), [list(table), *cells.to_numpy().tolist()])
 
 
 def describe_runs(cell: Cell, entries: Sequence[dict[str, Any]], folder: Path) -> list[dict[str, Any]]:

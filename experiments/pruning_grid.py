@@ -29,6 +29,7 @@ from decentralized.utils.config.conditions import check_options, name_option, wi
 from decentralized.utils.config.idle_flags import check_given
 from decentralized.utils.config.parser import parse, read_flags
 from decentralized.utils.config.pruning_flags import PruningConfig
+from decentralized.utils.config.recipes import PUBLISHED
 from decentralized.utils.errors import UsageError, name_flag
 from decentralized.utils.process.command import refuse_without_memory
 from decentralized.utils.process.progress import say_once
@@ -105,7 +106,7 @@ def update_run_report(run: RunFolder) -> None:
 def share_formula(cells: Sequence[Cell], prunings: Prunings) -> list[Cell]:
     """Give DICE and Delete their published formulas in all cells, if the training of some is too short for others."""
     with contextlib.suppress(UsageError), refuse_without_memory():  # a cell reports its faults in its turn
-        if len({prunings.has_centred_scores(cell.config) for cell in cells}) > 1:
+        if len({prunings.has_centred_scores(cell.config) for cell in cells if not cell.config.score_formula}) > 1:
             say_once("some trainings are short, so all methods use their published formulas in all of them")
             configs = [dataclasses.replace(cell.config, score_formula="published") for cell in cells]
             return [dataclasses.replace(cell, config=config) for cell, config in zip(cells, configs, strict=True)]
@@ -158,6 +159,8 @@ def read_prunings(words: Sequence[str], shared: Mapping[str, Sequence[str]]) -> 
         own_words = [f"--{name}={value}" for name, value in zip(shared, values, strict=True)]
         config = parse(PruningConfig, [*words, *own_words], "", varied=True)
         change = {name: getattr(config, name) for name in WITHIN_CELL}
+        if config.recipe == PUBLISHED and "selection" not in shared:  # other cells may have another recipe
+            change["selection"] = None
         if change not in changes:
             changes.append(change)
     return Prunings(changes, read_flags(PruningConfig, words, "").get("methods", ()))

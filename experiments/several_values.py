@@ -50,9 +50,9 @@ def has_several_values(argv: Sequence[str], kind: type) -> bool:
         name = ALIASES.get(name, name)
         if name == "option" and any("=" not in value for value in values[1:]):
             return True
-        may_vary = name in hints and (changes_results(name) or not hasattr(Config, name))
+        is_axis = name in hints and (may_vary(name) or not hasattr(Config, name))
         has_several = len(values) > 1 and not any(re.match("-[a-z]", value) for value in values)  # a mistyped flag
-        if may_vary and has_several and typing.get_origin(hints[name]) is not tuple:
+        if is_axis and has_several and typing.get_origin(hints[name]) is not tuple:
             return True
     return False
 
@@ -111,7 +111,7 @@ def split_flags(argv: Sequence[str], kind: type) -> tuple[list[str], dict[str, l
         if len(different) < 2 or several:
             axes.pop(name, None)
             fixed += [word, *(values if several else different)]
-        elif name == "seed" or (name in kinds and not changes_results(name)):
+        elif name == "seed" or (name in kinds and not may_vary(name)):
             hint = " For several seeds, use --seeds N." if name == "seed" else ""
             raise UsageError(f"{word} {' '.join(values)}: this flag accepts only one value for the whole grid.{hint}")
         else:
@@ -131,5 +131,7 @@ def split_options(given: Sequence[Sequence[str]]) -> dict[str, list[str]]:
     return {name: list(values) for name, values in options.items()}
 
 
-def changes_results(name: str) -> bool:
-    return any(f.metadata["changes_results"] for f in dataclasses.fields(GridConfig) if f.name == name)
+def may_vary(name: str) -> bool:
+    """Return whether a flag changes results. A recipe does so through the defaults that it sets."""
+    fields = dataclasses.fields(GridConfig)
+    return name == "recipe" or any(f.metadata["changes_results"] for f in fields if f.name == name)

@@ -1,7 +1,7 @@
 """Give the cells of a grid the same defaults, so that they differ only in what the user varies.
 
 A default may follow from a varied flag: ``--protocol qg`` needs SGD, and a table's epochs depend on the workers. Such a
-setting gets one value that all cells can run. Cells with other data, another network or another optimizer keep the
+setting gets one value that all cells can run. Cells with other data, or another network, optimizer or recipe, keep the
 defaults that follow from these. A grid that is continued keeps the settings that its stored runs share.
 """
 
@@ -22,7 +22,7 @@ from decentralized.utils.process.command import refuse_without_memory
 
 Flags = Mapping[str, Any]
 
-LEADING = ("dataset_name", "dataset_path", "model", "pretrained", "weights", "trainable", "optimizer")
+LEADING = ("dataset_name", "dataset_path", "model", "pretrained", "weights", "trainable", "optimizer", "recipe")
 OF_EACH_CELL = ("alpha", "concentration", "gamma")  # they only translate another flag
 # Every cell can run a general default, except for these: ridge needs its head and its graph, and owners their number.
 SPECIAL_WINS = ("trainable", "mode", "num_workers")

@@ -157,7 +157,7 @@ def measure_other_partitions(config: WalkConfig, policies: dict[str, Policy]) ->
     with bar(config.partitions, "other partitions", "partition", config.quiet) as ticks:
         for p in range(config.partitions):
             seed = derive_seed(config.seed, "other partition", p) % 2**31
-            world = World.of(dataclasses.replace(config, seed=seed))
+            world = World.of(dataclasses.replace(config, seed=seed, split_seed=None))
             seeds = [derive_seed(seed, "measured walk", s) for s in range(2)]
             for name, own in measured(world, policies, seeds, quiet=True).items():
                 for key, values in own.items():

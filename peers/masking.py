@@ -14,7 +14,7 @@ from decentralized.utils.registry import NEIGHBOURS
 FEWEST_OWNERS = 3
 AVERAGING_ALGORITHMS = ("gossip", "qg", "fedavg", "fedprox", "scaffold", "diloco", "ridge")  # all end a round alike
 # What the flags that can make a round average fewer than all owners must be
-AVERAGING_FLAGS = {"order": "atc", "fraction_fit": 1.0, "absent_workers": 0.0, "lost_messages": 0.0, "recipe": None}
+AVERAGING_FLAGS = {"order": "atc", "fraction_fit": 1.0, "absent_workers": 0.0, "lost_messages": 0.0}
 NEEDS_ALL_OWNERS = "the masks of a sum cancel only with all owners, and a second sum would show the missing update"
 # Masked rounds of N owners send N - 1 times as much as a ring. At these limits, an owner sends 34 MB in each round of
 # 'cnn' on images of 32 pixels, and 270 MB with 'resnet18'.
@@ -35,10 +35,10 @@ def find_mask_obstacle(flags: Mapping[str, Any], skip_after: float | None, owner
         return f"masks need a --protocol that averages all owners in every round ({', '.join(AVERAGING_ALGORITHMS)})"
     if algorithm in NEIGHBOURS and flags.get("mode", "all") != "all":
         return "masks need the graph of --mode all"
-    for name, needed in AVERAGING_FLAGS.items():
-        if flags.get(name, needed) != needed:
-            return f"masks need the same average of all owners in every round, which --{name} prevents"
-    return None
+    others = [name for name, needed in AVERAGING_FLAGS.items() if flags.get(name, needed) != needed]
+    if flags.get("recipe") == "skewed":
+        others.append("recipe")
+    return f"masks need the same average of all owners in every round, which --{others[0]} prevents" if others else None
 
 
 def has_default_graph(flags: Mapping[str, Any]) -> bool:

@@ -429,7 +429,8 @@ def check_masked_rounds(terms: Terms, owners: int) -> None:
 def check_gossip(terms: Terms, why: str) -> None:
     """Raise UsageError unless the algorithm forgets an exchange that only one of its two ends has counted."""
     flags = terms.config
-    if flags.get("protocol", "gossip") != "gossip" or flags.get("order", "atc") != "atc" or flags.get("recipe"):
+    is_plain = flags.get("protocol", "gossip") == "gossip" and flags.get("order", "atc") == "atc"
+    if not is_plain or flags.get("recipe") == "skewed":
         raise UsageError(
             f"{why} needs plain --protocol gossip: other algorithms keep the error of a missed exchange for ever."
         )

@@ -30,7 +30,7 @@ from torch import Tensor
 from decentralized.attribution.if_variants import doubt_convergence, read_last_layer
 from decentralized.attribution.method import get_limits
 from decentralized.scoring import retrain
-from decentralized.scoring.formulas import describe_doubt, strip_formula
+from decentralized.scoring.formulas import describe_doubt, is_centred, strip_formula
 from decentralized.scoring.method_limits import (
     SMOOTH,
     choose_explainer,
@@ -43,7 +43,13 @@ from decentralized.scoring.method_limits import (
 from decentralized.scoring.own_methods import label_method
 from decentralized.scoring.retrain import StoredResults
 from decentralized.scoring.selections import announce_selections, choose_selection
-from decentralized.scoring.stage1 import FEW_VALIDATION_SAMPLES, Stage1, describe_objective, warn_of_small_validation
+from decentralized.scoring.stage1 import (
+    FEW_VALIDATION_SAMPLES,
+    Stage1,
+    choose_objective,
+    describe_objective,
+    warn_of_small_validation,
+)
 from decentralized.storage.folder_reader import RunFolder
 from decentralized.storage.pruning_sentences import UNSCORED, spell_method
 from decentralized.storage.run_files import read_json, write_json
@@ -55,10 +61,11 @@ from decentralized.training.core.validation_set import advise_more_validation
 from decentralized.training.measuring.guessing import is_guessing
 from decentralized.utils.config.network_kinds import is_fine_tuning
 from decentralized.utils.config.pruning_flags import PruningConfig
+from decentralized.utils.config.recipes import PUBLISHED_PRUNING, describe_variant
 from decentralized.utils.digest import digest_tensors
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.progress import Progress, bar, ignored, say_once
-from decentralized.utils.registry import AUTO, BASELINES, EXACT_METHOD, get_selection_entry
+from decentralized.utils.registry import AUTO, BASELINES, EXACT_METHOD, RANDOM_SCORES, get_selection_entry
 from decentralized.utils.statistics import mean_interval
 
 DIRECTIONS = 4  # random groups along which smoothness is measured; each adds two retrainings
@@ -82,6 +89,8 @@ def warn_of_guessing(stage1: Stage1) -> None:
 
 def introduce_pruning(config: PruningConfig, job: Job) -> None:
     """Name the selection, and give the warnings that the flags determine. A command prints each of them only once."""
+    if config.prunes_by not in (None, *UNSCORED, RANDOM_SCORES) and not config.quiet:
+        say_once(describe_variant("pruning", config.recipe, list_pruning_deviations(config, job)))
     announce_selections(config, job)
     warn_of_small_validation(config, job)
     is_measured = config.audit or config.smoothness  # which then decides
@@ -93,6 +102,16 @@ def introduce_pruning(config: PruningConfig, job: Job) -> None:
 
     warn_of_flags(config, job, pruning, doubt, plan_explainer(config, job) if config.explain else None)
     advise_on_network(config, job, pruning)
+
+
+def list_pruning_deviations(config: PruningConfig, job: Job) -> dict[str, Any]:
+    """Return the settings by which a pruning differs from the published one."""
+    settings = {
+        "score_formula": "centred" if is_centred(config, str(config.prunes_by)) else "published",
+        "objective": choose_objective(config, job),
+        "selection": choose_selection(config, job, config.train_ratio, config.selection),
+    }
+    return {name: value for name, value in settings.items() if value != PUBLISHED_PRUNING[name]}
 
 
 def advise_on_network(config: PruningConfig, job: Job, ranking_methods: set[str]) -> None:

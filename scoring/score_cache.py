@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import json
 import shutil
+import time
 import warnings
 from collections.abc import Callable, Sequence
 from pathlib import Path
@@ -99,6 +100,7 @@ def load_scores(stage1: ScoredRun, method: str, fold: tuple[int, int] | None = N
     if is_renewed:
         unfinished.remove()
     is_quiet = config.quiet or method in ("random", RANDOM_SCORES)  # which take no time
+    start = time.monotonic()
     try:
         with bar(load_method(method).ticks(run, options), f"scoring with {label}", "step", is_quiet) as ticks:
             with run.judged_by(val_ids, unfinished=unfinished):
@@ -113,7 +115,7 @@ def load_scores(stage1: ScoredRun, method: str, fold: tuple[int, int] | None = N
         raise UsageError(
             f"the scores of {method} are not finite: train with a smaller --lr, or use another --pruning_algorithm."
         )
-    path = store_scores(stage1, settings, scores_n)
+    path = store_scores(stage1, settings, scores_n, time.monotonic() - start)
     unfinished.remove()
     return scores_n, path
 
@@ -130,12 +132,13 @@ def load_fold_influences(stage1: ScoredRun, method: str) -> Tensor:
         scoring_needs.check_scoring_memory(config, stage1.job, method)
         options = select_options(config)
         folds = draw_harm_folds(run.val_ids, config.seed)
+        start = time.monotonic()
         with bar(scorer.ticks(run, options), f"scoring with {spell_method(method)}", "step", config.quiet) as ticks:
             scores_n, influences_Gn = scorer.score_folds(run, options, ticks.update, folds)
         run.release()
         if torch.equal(run.val_ids, stage1.job.val_ids):
             if must_renew(stage1, digest_json(settings)) or not find_stored_scores(stage1, settings):
-                store_scores(stage1, settings, scores_n)
+                store_scores(stage1, settings, scores_n, time.monotonic() - start)
         return influences_Gn.float()
 
     path = locate_folds(stage1, method, run.val_ids, select_options(config))
@@ -194,15 +197,16 @@ def find_stored_scores(stage1: ScoredRun, settings: dict[str, Any]) -> tuple[Ten
     return None
 
 
-def store_scores(stage1: ScoredRun, settings: dict[str, Any], scores_n: Tensor) -> Path:
-    """Write new scores, and return their path. They replace those with the same settings."""
+def store_scores(stage1: ScoredRun, settings: dict[str, Any], scores_n: Tensor, seconds: float) -> Path:
+    """Write new scores that took so long, and return their path. They replace those with the same settings."""
     if "code" in settings:
         own_methods.delete_other_scores(stage1.folder, settings["method"], settings["code"])
     first, further = locate_scores(stage1, settings)
     path = further if "fold" in settings or first.exists() else first
     if replaced := find_stored_scores(stage1, settings):
         path = replaced[1]
-    write_sample_scores(path, stage1.folder, stage1.job.dataset, stage1.run.worker_of_n.cpu(), scores_n, settings)
+    worker_n = stage1.run.worker_of_n.cpu()
+    write_sample_scores(path, stage1.folder, stage1.job.dataset, worker_n, scores_n, settings, seconds)
     return path
 
 
@@ -212,15 +216,16 @@ def has_rows(data: Dataset) -> bool:
 
 
 def write_sample_scores(
-    path: Path, folder: Path, data: Dataset, worker_n: Tensor, scores_n: Tensor, settings: dict[str, Any]
-) -> None:
+    path: Path, folder: Path, data: Dataset, worker_n: Tensor, scores_n: Tensor, settings: dict[str, Any],
+    seconds: float | None = None,
+) -> None:  # fmt: skip
     """Write the scores of the samples that a worker has trained on. Of a table, also write the values of each row into
     the run's ``folder``, for the lists that are made from records alone."""
     if has_rows(data) and not RunFolder(folder).rows_path.is_file():
         write_sources(folder, describe_inputs(data, data.inputs_n), RunFolder.rows_path)
     ids = (worker_n >= 0).nonzero()[:, 0]
     arrays = {"scores": scores_n[ids].numpy(), "sample_id": ids.numpy(), "worker": worker_n[ids].numpy()}
-    write_scores(path, arrays, settings)
+    write_scores(path, arrays, settings, seconds=seconds)
 
 
 def load_scores_by_fold(stage1: ScoredRun, method: str, F: int) -> Tensor:

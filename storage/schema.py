@@ -216,6 +216,15 @@ class ExperimentStage(TypedDict):
     removed_by: dict[str, Count] | None  # the judge, and the scores
     fallbacks: Count | None  # 1 if auto has given it up
     is_auto: bool | None  # its share is what --train_ratio auto has left
+    costs: dict[str, float] | None  # from format 20 on: rounds, bytes and seconds
+    table: str | None  # the file by which its selection has chosen
+
+
+class ExperimentScores(TypedDict):
+    """The scores of a method. Older versions have not timed them."""
+
+    path: str
+    seconds: float | None
 
 
 class ExperimentRun(TypedDict):
@@ -229,6 +238,9 @@ class ExperimentRun(TypedDict):
     is_guessing: bool
     has_picked_checks: bool | None
     stages: list[ExperimentStage]
+    scores: dict[str, ExperimentScores] | None  # by method; this and the following: from format 20 on
+    samples: str | None  # a digest that runs share if an id means the same sample
+    split: str | None  # one of the shards and of their planted noise
 
 
 class Experiment(TypedDict):

@@ -39,13 +39,13 @@ def import_zarr(is_writing: bool = True) -> ModuleType:
 
 def write_scores(
     path: Path, arrays: dict[str, np.ndarray], settings: dict[str, Any], scores: Sequence[str] = ("scores",),
-    whose: Sequence[str] = SAMPLES,
+    whose: Sequence[str] = SAMPLES, seconds: float | None = None,
 ) -> None:
     """Write the arrays of ``whose`` and of ``scores`` and the (JSON-able) settings next to their place, and move them
-    there when they are whole. Raises UsageError where the disk refuses."""
+    there when they are whole. ``seconds``: that they took. Raises UsageError where the disk refuses."""
     zarr = import_zarr()
     arrays = {name: np.ascontiguousarray(arrays[name], dtype=kind) for name, kind in _kinds(scores, whose).items()}
-    attributes = {"format": FORMAT, "settings": settings, "digest": _digest(arrays, settings)}
+    attributes = {"format": FORMAT, "settings": settings, "digest": _digest(arrays, settings), "seconds": seconds}
     temporary = path.with_name(path.name + ".tmp")
     shutil.rmtree(temporary, ignore_errors=True)
     try:
@@ -86,6 +86,12 @@ def read_scores(
     if not sound:
         raise UsageError(f"the scores in {path} are damaged ({reason}): compute them again with main_pruned.py")
     return {**arrays, "settings": settings}
+
+
+def read_seconds(path: Path) -> float | None:
+    """Return how long sound scores took to compute; None if that is not recorded."""
+    seconds = import_zarr(is_writing=False).open_group(path, mode="r").attrs.get("seconds")
+    return seconds if isinstance(seconds, float) else None
 
 
 def strip_digest(name: str) -> str:

@@ -31,7 +31,8 @@ from decentralized.utils.args import Config
 from decentralized.utils.config.augmentation import may_augment_photos
 from decentralized.utils.config.conditions import WITHOUT_SERVER, asks_graph
 from decentralized.utils.config.origins import find_end_of_seeds, find_origins
-from decentralized.utils.config.skew_flags import is_used
+from decentralized.utils.config.recipes import describe_variant
+from decentralized.utils.config.skew_flags import REMEDIES, is_used
 from decentralized.utils.process.notes import NoteKind, get_kind
 from decentralized.utils.process.progress import say_changes, say_once
 from decentralized.utils.registry import NETWORKS, call_extra, is_of_user, is_published_data
@@ -90,7 +91,8 @@ def introduce_run(job: Job, rounds: int, run_dir: Path) -> None:
         # The result of a pruning has a table of its trainings.
         is_like_stage1 = RunFolder(run_dir).is_stage2 and not getattr(job.config, "model_B", None)
         if not RunFolder(run_dir).is_alone and not is_like_stage1:
-            say_changes(describe_job(job, rounds))
+            variant = describe_variant("training", job.config.recipe, list_deviations(job))
+            say_changes([*describe_job(job, rounds), variant])
         if job.config.model == "squeezenet" and not (job.config.pretrained or job.config.weights):
             say_once("from random weights, --model squeezenet_bn learns much faster than squeezenet")
         if adaptation_line := describe_adaptation(job):
@@ -191,6 +193,16 @@ def describe_job(job: Job, rounds: int) -> list[str]:
     if corruptions := list_corruptions(job):
         lines.append(f"noise     on purpose: {'; '.join(corruptions)}")
     return [*lines, f"model     {describe_model(job)}"]
+
+
+def list_deviations(job: Job) -> dict[str, Any]:
+    """Return the settings by which a training differs from the published one."""
+    names = [name for name in REMEDIES if is_used(job.config, name)]
+    if job.engine.sharing is None and "batch_norm" in names:  # the network has no BatchNorm
+        names.remove("batch_norm")
+    if job.worker_weights_N:
+        names.append("worker_weights")
+    return {name: getattr(job.config, name) for name in names}
 
 
 def describe_steps(config: Config) -> str:

@@ -410,6 +410,11 @@ class Config(
         check_groups(self)
 
     @property
+    def data_seed(self) -> int:
+        """Return the seed of the split, the shards and all else that a training finds as given."""
+        return self.seed if self.split_seed is None else self.split_seed
+
+    @property
     def partition_kind(self) -> str:
         """The partition that --partition, --dirichlet and --nonIID ask for together."""
         if self.partition:

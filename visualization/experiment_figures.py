@@ -36,6 +36,7 @@ from decentralized.visualization.reading.run_names import name_data_and_network,
 from decentralized.visualization.reading.stage_groups import StageGroup
 
 UNPRUNED = {ALL: None, STAGE1: None, EQUAL_STEPS: "noprune"}  # with the methods of their curves
+PLOTS = ("accuracy", "agreement", "loss")
 MOST_PANELS = 24
 SCREEN_WIDTH = 2 * ONE_COLUMN
 
@@ -47,9 +48,11 @@ def draw_experiment(
     width: float | None = None,
     names: Names = None,
     has_both: bool = False,
+    x: str = "epoch",
 ) -> Figure:
     """Draw the test loss and the final test results for each row of the table. ``kind``: draw only this kind of loss.
-    ``width``: by default that of a paper. ``has_both``: with the training loss too, as in loss.png."""
+    ``width``: by default that of a paper. ``has_both``: with the training loss too, as in loss.png.
+    ``x``: a name of ``X_AXES``."""
     settings = join_experiments(record_paths)
     looks = style_entries(settings)
     labels = rename_curves(list(looks), names)
@@ -68,7 +71,7 @@ def draw_experiment(
             curves.append(Curve(labels[name], seeds, looks[name], get_method(entry), labels[name], final))
         share = describe_kept(setting.share) if has_several_shares else ""
         title = name_panel([phrase_flags(setting.flags), share], settings, selection) if len(table_rows) > 1 else ""
-        rows.append(Row(title, curves, shown))
+        rows.append(Row(title, curves, shown, x))
     kinds = [kind or choose_loss_kind([lines for row in rows for curve in row.curves for lines in curve.seeds])]
     if has_both:
         kinds.append("training")

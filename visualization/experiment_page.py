@@ -1,8 +1,8 @@
 """Store an experiment, and write its table, its figure and its report.
 
 The first experiment in a folder has experiment.json, table.csv, table.tex, loss.png and loss.pdf, and with several
-shares accuracy.png and accuracy.pdf. Each figure has its caption beside it. Another experiment in the same folder
-gets experiment-2.json and so on.
+shares accuracy.png and accuracy.pdf. Beside agreement.csv, it has agreement.png and agreement.pdf. Each figure has its
+caption beside it. Another experiment in the same folder gets experiment-2.json and so on.
 """
 
 from __future__ import annotations
@@ -11,6 +11,7 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any
 
+import pandas as pd
 from matplotlib.figure import Figure
 
 from decentralized.storage.cleaned_files import find_latest
@@ -19,7 +20,10 @@ from decentralized.storage.run_files import read_json, write_json
 from decentralized.storage.worker_sentences import summarize_worker_verdicts
 from decentralized.utils.process.shell_words import quote_word
 from decentralized.visualization import experiment_table
+from decentralized.visualization.drawing.panel_grid import TEXT_WIDTH
 from decentralized.visualization.drawing.style import save
+from decentralized.visualization.experiment_agreement import describe_agreement, draw_agreement, read_agreement
+from decentralized.visualization.experiment_details import tabulate_costs, tabulate_kept_shares
 from decentralized.visualization.experiment_figures import SCREEN_WIDTH, draw_accuracy, draw_experiment
 from decentralized.visualization.experiment_results import read_settings
 from decentralized.visualization.report import write_report
@@ -27,12 +31,18 @@ from decentralized.visualization.report.html_page import Commands, Picture, Repo
 from decentralized.visualization.report.summary import capitalize
 
 
-def publish_experiment(folder: Path, record: dict[str, Any], has_plots: bool) -> str:
-    """Write the files of an experiment. Return its table and their paths, as lines."""
+def store_experiment(folder: Path, record: dict[str, Any]) -> Path:
+    """Write the record of an experiment, and return its path."""
     folder.mkdir(parents=True, exist_ok=True)
     path = choose_record_path(folder, record["name"])
     turns = [RunFolder.read_experiment(other)["turn"] or 0 for other in RunFolder(folder).list_experiments()]
     write_json(path, record | {"turn": max(turns, default=0) + 1})
+    return path
+
+
+def publish_experiment(path: Path, has_plots: bool) -> str:
+    """Write the tables, the figures and the report of a record. Return its table and their paths, as lines."""
+    folder = path.parent
     experiment = RunFolder.read_experiment(path)
     settings = read_settings(folder, experiment)
     notes = experiment_table.list_table_notes(settings, experiment)
@@ -41,11 +51,18 @@ def publish_experiment(folder: Path, record: dict[str, Any], has_plots: bool) ->
     experiment_table.write_latex(latex_path, settings, notes)
     lines = [experiment_table.format_table(settings, experiment)]
     lines += describe_harmful_workers(folder, experiment)
+    agreement = find_agreement(path)
+    if agreement is not None:
+        lines += describe_agreement(agreement)
     lines.append(f"table: {csv_path} and {latex_path.name}")
+    if agreement is not None:
+        lines.append(f"agreement: {locate_beside(path, 'agreement.csv')}")
     if has_plots:
         figures: dict[str, Callable[..., Figure]] = {"loss.png": draw_experiment}
         if len({setting.share for setting in settings}) > 1:
             figures["accuracy.png"] = draw_accuracy
+        if agreement is not None:
+            figures["agreement.png"] = lambda _, width=TEXT_WIDTH: draw_agreement(agreement, width)
         for name, draw in figures.items():
             for_screen = {"has_both": True} if draw is draw_experiment else {}
             picture = save(draw([path], width=SCREEN_WIDTH, **for_screen), locate_beside(path, name))
@@ -53,6 +70,12 @@ def publish_experiment(folder: Path, record: dict[str, Any], has_plots: bool) ->
             lines.append(f"figure: {picture} and {for_paper.name}")
         lines.append(f"report: {write_report(folder)}")
     return "\n".join(lines)
+
+
+def find_agreement(record_path: Path) -> pd.DataFrame | None:
+    """Return how far the scores of an experiment agree; None if it has nothing to compare."""
+    path = locate_beside(record_path, "agreement.csv")
+    return read_agreement(path) if path.is_file() else None
 
 
 def describe_harmful_workers(folder: Path, experiment: Mapping[str, Any]) -> list[str]:
@@ -98,12 +121,19 @@ def make_report(folder: Path) -> Report:
             parts.append(Picture(picture, "The test result against the kept share in each setting"))
         if (picture := locate_beside(path, "loss.png")).is_file():
             parts.append(Picture(picture, "The loss over epochs in each setting"))
+        if (agreement := find_agreement(path)) is not None:
+            details += [Text(f"{capitalize(line)}.") for line in describe_agreement(agreement)]
+        if (picture := locate_beside(path, "agreement.png")).is_file():
+            details.append(Picture(picture, "How far the scores and the kept samples agree"))
+        details += tabulate_costs(settings)
         run = quote_word(folder / experiment["runs"][0]["folder"])
         commands = [(f"python -m visualization.plot_utils {run}", "draws the plots of one of its runs")]
         if experiment["command"]:  # one from Python has none
             commands.insert(0, (experiment["command"], "repeats this experiment"))
         title = f"Earlier: {path.stem}" if sections else "Overview"
         sections.append(Section(title, [*parts, *details, Commands(commands)], is_leading=True))
+    if paths and (shares := tabulate_kept_shares(read_settings(folder, RunFolder.read_experiment(paths[0])))):
+        sections.insert(1, Section("Kept samples", shares))
     scores = find_latest(RunFolder(folder).score_table_path)
     summary = [Text(f"{scores.name} has the scores and the kept samples of every run.")] if scores.is_file() else []
     return Report(folder.resolve().name, summary, sections, {path.stem: read_json(path) for path in paths})

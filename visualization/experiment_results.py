@@ -33,6 +33,8 @@ from decentralized.visualization.reading.varied_settings import (
 
 ALL, RANDOM = "all samples", "random"
 STAGE1 = "stage 1"  # if its network is not that of the other trainings
+TRAINING_COSTS = ("rounds", "bytes", "seconds")
+COSTS = (*TRAINING_COSTS, "scoring seconds")
 
 
 @dataclass
@@ -49,6 +51,7 @@ class Entry:
     over_random_scores: Difference | None = None
     p_value: float | None = None
     suffix: str = ""
+    costs_S: list[dict[str, float]] = field(default_factory=list)
 
     @property
     def label(self) -> str:
@@ -99,6 +102,12 @@ class Entry:
         return float(np.mean(counts)) if counts else None
 
     @property
+    def costs(self) -> dict[str, float]:
+        """Return the mean of each cost that all seeds have recorded."""
+        kinds = [kind for kind in COSTS if self.costs_S and all(kind in costs for costs in self.costs_S)]
+        return {kind: statistics.fmean(costs[kind] for costs in self.costs_S) for kind in kinds}
+
+    @property
     def tested(self) -> Difference | None:
         """Return the difference that a mark is about; None for a control."""
         return None if self.method == RANDOM_SCORES else self.over_random_scores or self.over_random
@@ -116,6 +125,7 @@ class Setting:
     is_guessing: bool
     seeds_S: list[int]
     has_picked_checks: bool = False
+    first_stages: list[Path] = field(default_factory=list)
     training: dict[str, Any] = field(default_factory=dict)  # of stage 1: what else than flags differs between rows
 
     @property
@@ -202,6 +212,7 @@ def read_setting(folder: Path, runs: Sequence[ExperimentRun], share: Share) -> S
             entry = entries.setdefault(name, Entry(*identify_stage(stage), is_pruned=stage["share"] is not None))
             entry.stages.append(folder / run["folder"] / stage["folder"])
             entry.records_S.append(stage)
+            entry.costs_S.append(list_costs(run, stage))
     has_guessed = any(run["is_guessing"] for run in runs)
     has_picked_checks = any(run.get("has_picked_checks") for run in runs)
     if len(runs) != 2 and not has_guessed and not has_picked_checks:
@@ -210,7 +221,17 @@ def read_setting(folder: Path, runs: Sequence[ExperimentRun], share: Share) -> S
     seeds_S = [run["seed"] for run in runs]
     metric = Metric(**runs[0]["metric"])
     name = phrase_flags(flags)
-    return Setting(name, flags, share, metric, entries, has_guessed, seeds_S, has_picked_checks)
+    first_stages = [folder / run["folder"] / run["stages"][0]["folder"] for run in runs]
+    return Setting(name, flags, share, metric, entries, has_guessed, seeds_S, has_picked_checks, first_stages)
+
+
+def list_costs(run: ExperimentRun, stage: ExperimentStage) -> dict[str, float]:
+    """Return the costs of a training, and of the scores that it was pruned by."""
+    costs = dict(stage.get("costs") or {})
+    scores = (run.get("scores") or {}).get(stage.get("method") or "")
+    if scores and scores["seconds"] is not None:
+        costs["scoring seconds"] = scores["seconds"]
+    return costs
 
 
 def identify_stage(stage: ExperimentStage) -> tuple[str, str | None]:

@@ -22,9 +22,11 @@ from decentralized.utils.process.command import command
 from decentralized.utils.process.progress import say
 from decentralized.visualization.drawing.paper_figure import COLUMN, ONE_COLUMN, fit_figure
 from decentralized.visualization.drawing.redrawing import is_up_to_date
+from decentralized.visualization.drawing.stage_axis import X_AXES
 from decentralized.visualization.drawing.style import FORMATS, save
-from decentralized.visualization.experiment_figures import SCREEN_WIDTH, draw_accuracy, draw_experiment
-from decentralized.visualization.experiment_page import locate_beside
+from decentralized.visualization.experiment_agreement import draw_agreement
+from decentralized.visualization.experiment_figures import PLOTS, SCREEN_WIDTH, draw_accuracy, draw_experiment
+from decentralized.visualization.experiment_page import find_agreement, locate_beside
 from decentralized.visualization.plot_utils import draw_losses, draw_stage_losses
 from decentralized.visualization.plots import several_runs
 from decentralized.visualization.plots.audit_plots import draw_sweep
@@ -108,6 +110,13 @@ def main(argv: Sequence[str] | None = None) -> None:
         "averaged model), workers (mean validation loss of the workers' own models), or training. Any "
         "other name draws that number of metrics.jsonl, such as one that an Observer has added",
     )
+    parser.add_argument(
+        "--x",
+        choices=X_AXES,
+        default="epoch",
+        help="what the x axis of the losses counts: epochs, the bytes that all workers have sent, or simulated time. "
+        "Another axis than epoch draws only the losses, into a file with its name",
+    )
     paper = parser.add_argument_group("figures for a paper")
     paper.add_argument(
         "--plot",
@@ -152,11 +161,13 @@ def main(argv: Sequence[str] | None = None) -> None:
     given = [f"--{name}" for name, value in paper_words.items() if value is not None]
     if args.curves and (args.seeds or args.plot):
         raise UsageError("--curves is for the loss of both stages or of several runs, without --seeds and --plot")
+    if args.x != "epoch" and (args.seeds or args.plot not in (None, ["loss"])):
+        raise UsageError("--x is for the loss of both stages or of several runs, without --seeds and --plot")
     if not args.runs:
         args.runs = [str(find_latest_run(Path(Config.results_dir)))]
         say(f"drawing the latest run, {args.runs[0]}")
     experiments = RunFolder(args.runs[0]).list_experiments_by_turn()
-    if not experiments and args.plot == ["accuracy"]:
+    if not experiments and args.plot in (["accuracy"], ["agreement"]):
         experiments = RunFolder(Path(args.runs[0], "experiment")).list_experiments_by_turn()
     if Path(args.runs[0]) in RunFolder(Path(args.runs[0]).parent).list_experiments():
         experiments = [Path(args.runs[0])]
@@ -169,7 +180,8 @@ def main(argv: Sequence[str] | None = None) -> None:
         print(save(fit_figure(figure, panels=args.panels or (), titles=args.title), args.out))
         return
     args.loss |= len(args.runs) == 1 and not args.plot and has_only_losses(Path(args.runs[0]))
-    is_of_stages = bool(args.curves) or (args.loss and len(args.runs) == 1 and not args.seeds and not args.plot)
+    is_of_stages = args.loss and len(args.runs) == 1 and not args.seeds and not args.plot
+    is_of_stages = is_of_stages or bool(args.curves) or args.x != "epoch"
     is_sheet = len(args.runs) > 1 and not args.seeds
     if is_of_stages:
         args.width = args.width or (ONE_COLUMN if args.out or args.curves else None)  # else it is the report's loss.png
@@ -262,18 +274,23 @@ def _update_run(folder: Path) -> Iterator[Path]:
 def _redraw_experiment(args: argparse.Namespace, record_paths: Sequence[Path]) -> Path:
     """Draw one figure with the curves of these experiments, and return the file."""
     if args.seeds or args.panels or args.title or len(args.curves or ()) > 1:
-        raise UsageError("an experiment takes only --plot, --names, --out, --width, --height and one kind of --curves")
-    if args.plot not in (None, ["loss"], ["accuracy"]):
-        raise unknown_name("plot", " ".join(args.plot), ["accuracy", "loss"])
-    if args.plot == ["accuracy"]:
+        raise UsageError("an experiment takes only --plot, --names, --out, --x, its size and one kind of --curves")
+    if args.plot and (len(args.plot) > 1 or args.plot[0] not in PLOTS):
+        raise unknown_name("plot", " ".join(args.plot), PLOTS)
+    if args.plot == ["agreement"]:
+        record_paths = record_paths[-1:]
+        if (table := find_agreement(record_paths[0])) is None:
+            raise UsageError("the experiment has no scores to compare: run it with several methods, settings or seeds")
+        figure = draw_agreement(table, args.width or SCREEN_WIDTH)
+    elif args.plot == ["accuracy"]:
         figure = draw_accuracy(record_paths, args.width, args.names)
     elif not (args.curves or args.out or args.width):
-        figure = draw_experiment(record_paths, width=SCREEN_WIDTH, names=args.names, has_both=True)
+        figure = draw_experiment(record_paths, width=SCREEN_WIDTH, names=args.names, has_both=True, x=args.x)
     else:
-        figure = draw_experiment(record_paths, args.curves and args.curves[0], args.width, args.names)
+        figure = draw_experiment(record_paths, args.curves and args.curves[0], args.width, args.names, x=args.x)
     if args.height:
         figure.set_figheight(args.height)
-    name = _name_file([*(args.plot or ["loss"]), *(args.curves or ())])
+    name = _name_file([*(args.plot or ["loss"]), *(args.curves or ()), *_name_axis(args)])
     if len(record_paths) > 1:  # the figures of each experiment stay as they are
         return save(figure, args.out or record_paths[0].with_name(f"{name}_all.png"))
     return save(figure, args.out or locate_beside(record_paths[0], f"{name}.png"))
@@ -284,14 +301,19 @@ def _name_file(words: Sequence[str]) -> str:
     return re.sub(r"[^\w-]", "_", "_".join(words))
 
 
+def _name_axis(args: argparse.Namespace) -> list[str]:
+    """Return the word for the x axis in the name of a file, unless it is the usual one."""
+    return [] if args.x == "epoch" else [args.x]
+
+
 def _draw_losses(args: argparse.Namespace, write: Callable[[Figure, Path], Path]) -> Path:
     """Draw the loss curves of one run or of several, and return the file."""
     kinds = list(dict.fromkeys(args.curves or []))
     if len(args.runs) == 1:
         folder = Path(args.runs[0])
-        figure = draw_stage_losses(folder, args.names, kinds, has_both=not (kinds or args.out or args.width))
+        figure = draw_stage_losses(folder, args.names, kinds, has_both=not (kinds or args.out or args.width), x=args.x)
     else:
-        figure = draw_losses(several_runs.find_compared_stages(args.runs, args.names), kinds)
+        figure = draw_losses(several_runs.find_compared_stages(args.runs, args.names), kinds, x=args.x)
     if args.out:
         return write(figure, args.out)
     if len(args.runs) == 1:
@@ -299,7 +321,8 @@ def _draw_losses(args: argparse.Namespace, write: Callable[[Figure, Path], Path]
         path = (stage.parent if RunFolder(stage).is_team_stage else find_run(folder)) / "loss.png"
     else:
         path = several_runs.compare_path([first_stage(run) for run in args.runs], loss=True)
-    return write(figure, path.with_stem(_name_file([path.stem, *kinds])) if args.curves else path)
+    words = [*kinds, *_name_axis(args)]
+    return write(figure, path.with_stem(_name_file([path.stem, *words])) if words else path)
 
 
 def _draw_chosen(args: argparse.Namespace, given: Sequence[str], write: Callable[[Figure, Path], Path]) -> list[Path]:

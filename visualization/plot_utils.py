@@ -34,10 +34,10 @@ from decentralized.utils.errors import UsageError, unknown_name
 from decentralized.visualization.drawing import style
 from decentralized.visualization.drawing.bands import choose_bands, describe_bands
 from decentralized.visualization.drawing.captions import add_caption
-from decentralized.visualization.drawing.measures import Measure, Shown
+from decentralized.visualization.drawing.measures import Shown
 from decentralized.visualization.drawing.method_looks import CONTROLS, Look, space_marks, style_methods
 from decentralized.visualization.drawing.panel_grid import add_panels, finish_panels, share_scales
-from decentralized.visualization.drawing.stage_axis import explain_stage2
+from decentralized.visualization.drawing.stage_axis import X_AXES, explain_stage2
 from decentralized.visualization.drawing.style import Lines, styled
 from decentralized.visualization.plots import final_results, several_runs
 from decentralized.visualization.plots.several_runs import Final
@@ -73,12 +73,12 @@ def draw_run_losses(run: Records) -> Figure | None:
     return draw_both_losses(dict(zip(names, groups, strict=True)), notes)
 
 
-def draw_both_losses(groups: dict[str, StageGroup], notes: Sequence[str] = ()) -> Figure:
+def draw_both_losses(groups: dict[str, StageGroup], notes: Sequence[str] = (), x: str = "epoch") -> Figure:
     """Draw loss.png: the test loss of the stages of one run, their training loss, and their final test results."""
     held_out = choose_loss_kind([lines for group in groups.values() for lines in group.read_curves()])
-    figure = draw_losses(groups, [held_out, "training"], is_one_run=True, has_results=True, notes=notes)
+    figure = draw_losses(groups, [held_out, "training"], is_one_run=True, has_results=True, notes=notes, x=x)
     change = name_change([compared_stages.read_pruning(group).get("algorithm") for group in groups.values()])
-    title = f"Loss before and after {change}" if len(groups) > 1 else "Loss over the epochs"
+    title = f"Loss before and after {change}" if len(groups) > 1 else f"Loss over the {X_AXES[x].words}"
     subject = name_data_and_network([group.stages[0] for group in groups.values()])
     add_caption(figure, [f"{title}: {subject}" if subject else title], is_first=True)
     rows = len(figure.axes) // 3
@@ -92,6 +92,7 @@ def draw_losses(
     is_one_run: bool = False,
     has_results: bool = False,
     notes: Sequence[str] = (),
+    x: str = "epoch",
 ) -> Figure:
     """Draw these kinds of loss of stages, which are given by name; by default the test loss, where it was recorded.
     ``has_results``: with the final test results beside them. Raises UsageError where their losses differ."""
@@ -117,7 +118,7 @@ def draw_losses(
         if has_results:
             finals = final_results.read_finals(row_groups, comparisons, shown.metric)
             row_curves = [replace(curve, final=final) for curve, final in zip(row_curves, finals, strict=True)]
-        rows.append(Row(title, row_curves, shown))
+        rows.append(Row(title, row_curves, shown, x))
 
     if set(kinds) & {"validation", "workers"} and any(map(several_runs.was_pruned, stages)):
         notes = ["validation samples were used for pruning", *notes]
@@ -207,7 +208,7 @@ def _draw_rows(
         for axes, kind in zip(panels, kinds, strict=True):
             if axes is not panels[0]:
                 axes.sharex(panels[0])
-            models[kind] = _draw_panel(axes, row.curves, row.shown.loss, kind, linewidth)
+            models[kind] = _draw_panel(axes, row, kind, linewidth)
             quantities[axes] = ("held out" if kind in HELD_OUT else kind, row.shown.loss)
         if finals := [curve.final for curve in row.curves if curve.final]:
             names = [curve.short_name for curve in row.curves]
@@ -216,15 +217,17 @@ def _draw_rows(
             looks = [curve.look for curve in row.curves]
             results.append(final_results.Panel(next(empty_panels), finals, names, looks, row.shown.metric))
     for axes in quantities:
-        style.round_ticks(axes, most_ticks)
+        style.round_ticks(axes, most_ticks, whole=rows[0].x == "epoch")
     for axes in share_scales(list(quantities), list(quantities.values())).values():
         style.loss_scale(axes)
     final_results.draw_panels(results, is_labelled=len(kinds) > 1, mark_size=mark_size)
     return models
 
 
-def _draw_panel(axes: Axes, curves: Sequence[Curve], loss: Measure, kind: str, linewidth: float) -> str:
+def _draw_panel(axes: Axes, row: Row, kind: str, linewidth: float) -> str:
     """Draw one kind of loss, and return whose loss it is. For another number of the logs, return nothing."""
+    loss, x_axis = row.shown.loss, X_AXES[row.x]
+    curves = [replace(curve, seeds=[x_axis.place(lines) for lines in curve.seeds]) for curve in row.curves]
     runs = [lines for curve in curves for lines in curve.seeds]
     if kind == "test":
         if choose_loss_kind(runs) != "test":
@@ -244,8 +247,8 @@ def _draw_panel(axes: Axes, curves: Sequence[Curve], loss: Measure, kind: str, l
         _draw_curve(axes, curve, key, linewidth, has_band, space_marks(place, len(curves)))
         if kind in HELD_OUT:
             _mark_best_round(axes, curve, key, linewidth)
-    style.mark_pruning(axes, runs, name_change([curve.algorithm for curve in curves]))
-    axes.set(xlabel="epoch", ylabel=textwrap.fill(style.plain(_name_kind(kind, loss.units), 80), LONGEST_LINE))
+    style.mark_pruning(axes, runs, name_change([curve.algorithm for curve in curves]), x="x")
+    axes.set(xlabel=x_axis.label, ylabel=textwrap.fill(style.plain(_name_kind(kind, loss.units), 80), LONGEST_LINE))
     style.note_if_empty(axes)
     return model
 
@@ -273,16 +276,16 @@ def _draw_curve(axes: Axes, curve: Curve, key: str, linewidth: float, has_band: 
     """Draw the mean over the seeds as far as all of them have come, and perhaps their standard deviation."""
     import seaborn  # takes a second, which other figures need not wait for
 
-    epochs_T, losses_ST = style.align_series([style.series(lines, "epoch", key) for lines in curve.seeds])
+    x_T, losses_ST = style.align_series([style.series(lines, "x", key) for lines in curve.seeds])
     width = linewidth * (CONTROL_WIDTH if curve.algorithm in CONTROLS else 1)
     look = {"label": curve.label, "linewidth": width, **marks, "markersize": 2.5 * linewidth, **curve.look}
-    if not len(epochs_T):
+    if not len(x_T):
         axes.plot([], [], **look)  # for the legend
         return
-    if len(epochs_T) <= 3:
+    if len(x_T) <= 3:
         look = {"marker": "o"} | look | {"markevery": None}
     seaborn.lineplot(
-        x=np.tile(epochs_T, len(losses_ST)), y=losses_ST.ravel(), ax=axes, legend=False,
+        x=np.tile(x_T, len(losses_ST)), y=losses_ST.ravel(), ax=axes, legend=False,
         errorbar="sd" if has_band and len(losses_ST) > 1 else None, err_kws={"alpha": 0.1, "linewidth": 0},
         markeredgecolor=look["color"], **look,
     )  # fmt: skip
@@ -292,14 +295,15 @@ def _mark_best_round(axes: Axes, curve: Curve, key: str, linewidth: float) -> No
     """Draw a ring around the earlier round that a single training has returned to."""
     if curve.final and curve.final.best_rounds and len(curve.seeds) == 1:
         lines = [line for line in curve.seeds[0] if line["round"] in curve.final.best_rounds]
-        epochs_T, losses_T = style.series(lines, "epoch", key)
+        x_T, losses_T = style.series(lines, "x", key)
         color = curve.look.get("color")
-        axes.scatter(epochs_T, losses_T, s=(6 * linewidth) ** 2, facecolors="none", edgecolors=color, zorder=5)
+        axes.scatter(x_T, losses_T, s=(6 * linewidth) ** 2, facecolors="none", edgecolors=color, zorder=5)
 
 
 def draw_stage_losses(
-    folder: Path, names: Sequence[str] | None = None, kinds: Sequence[str] = (), has_both: bool = False
-) -> Figure:
+    folder: Path, names: Sequence[str] | None = None, kinds: Sequence[str] = (), has_both: bool = False,
+    x: str = "epoch",
+) -> Figure:  # fmt: skip
     """Draw these ``kinds`` of loss of the stages that :func:`choose_stages` finds, under these ``names``.
     ``has_both``: draw them as loss.png does instead."""
     groups = compared_stages.choose_stages(folder)
@@ -310,7 +314,9 @@ def draw_stage_losses(
     if len(names) != len(groups) or len(set(names)) < len(names):
         raise UsageError(f"--names takes a different name for each of the {len(groups)} curves: {'; '.join(own_names)}")
     named = dict(zip(names, groups, strict=True))
-    return draw_both_losses(named) if has_both else draw_losses(named, kinds, is_one_run=True, has_results=not kinds)
+    if has_both:
+        return draw_both_losses(named, x=x)
+    return draw_losses(named, kinds, is_one_run=True, has_results=not kinds, x=x)
 
 
 @dataclass(frozen=True)
@@ -332,6 +338,7 @@ class Row:
     title: str
     curves: Sequence[Curve]
     shown: Shown
+    x: str = "epoch"  # a name of X_AXES
 
 
 def choose_loss_kind(runs: Sequence[Lines]) -> str:

@@ -13,7 +13,7 @@ import pandas as pd
 from decentralized.api.keywords import name_keywords, spell_note
 from decentralized.api.run_object import Run, show_in_notebooks
 from decentralized.storage.folder_reader import RunFolder
-from decentralized.utils.errors import unknown_name
+from decentralized.utils.errors import UsageError, unknown_name
 from decentralized.utils.user_code import parse_value
 
 if TYPE_CHECKING:
@@ -74,23 +74,36 @@ class Experiment:
                     }
         return pd.DataFrame(list(rows.values())).astype({"p_value": float})
 
+    @cached_property
+    def agreement(self) -> pd.DataFrame:
+        """Return how far the scores agree between seeds, settings and methods: the table of agreement.csv."""
+        from decentralized.visualization.experiment_page import find_agreement
+
+        if (table := find_agreement(self._path)) is None:
+            raise UsageError("the experiment has no scores to compare: run it with several methods, settings or seeds.")
+        return table
+
     def plot(
         self, name: str | None = None, *, names: Mapping[str, str] | Sequence[str] | None = None, width: float = 6.8
     ) -> Figure:
         """Return a Matplotlib figure with a panel for each setting. Its ``get_label()`` returns the caption.
 
         - ``name``: "accuracy" draws the test result against the kept share, and is the default with several shares.
-          "loss" draws the test loss over the epochs, and the final test results beside it.
+          "loss" draws the test loss over the epochs, and the final test results beside it. "agreement" draws
+          that table.
         - ``names``: new names of curves, as in ``{"my_score": "Ours"}``.
         - ``width``: in inches. 3.4 fits one column of many journals.
         """
-        from decentralized.visualization.experiment_figures import draw_accuracy, draw_experiment
+        from decentralized.visualization.experiment_agreement import draw_agreement
+        from decentralized.visualization.experiment_figures import PLOTS, draw_accuracy, draw_experiment
 
         if name is None:
             name = "accuracy" if len({setting.share for setting in self._settings}) > 1 else "loss"
-        if name not in ("accuracy", "loss"):
-            raise unknown_name("plot", name, ["accuracy", "loss"])
+        if name not in PLOTS:
+            raise unknown_name("plot", name, PLOTS)
         with name_keywords():
+            if name == "agreement":
+                return show_in_notebooks(draw_agreement(self.agreement, width))
             if name == "accuracy":
                 return show_in_notebooks(draw_accuracy([self._path], width, names))
             return show_in_notebooks(draw_experiment([self._path], None, width, names))
@@ -104,6 +117,10 @@ class Experiment:
         raise AttributeError(f"an experiment has no {name!r}: open one of the folders in its table with dl.open")
 
     def __repr__(self) -> str:
+        from decentralized.visualization.experiment_agreement import describe_agreement
+        from decentralized.visualization.experiment_page import find_agreement
         from decentralized.visualization.experiment_table import format_table
 
-        return spell_note(format_table(self._settings, self._record))
+        agreement = find_agreement(self._path)
+        lines = [] if agreement is None else describe_agreement(agreement)
+        return spell_note("\n".join([format_table(self._settings, self._record), *lines]))

@@ -166,7 +166,7 @@ def check_listed_classes(arrays: Arrays, classes: Sequence[str] | None) -> None:
 def hold_out_samples(data: OwnData, old_parts: OldParts | None) -> OwnSamples:
     """Return the data with their final test and validation sets."""
     config = data.config
-    seed = derive_seed(config.seed, "split")
+    seed = derive_seed(config.data_seed, "split")
 
     table = data.table
     if table is None:

@@ -39,8 +39,13 @@ def store_table(stage1: Stage1, method: str, selection: str, kept_ids: Tensor, t
 
 def read_table(stage1: Stage1, method: str, selection: str, kept_digest: str) -> pd.DataFrame | None:
     """Return that table; None if it is missing or damaged."""
+    return read_table_file(locate_table(stage1, method, selection, kept_digest))
+
+
+def read_table_file(path: Path) -> pd.DataFrame | None:
+    """Return the table in a file; None if it is missing or damaged."""
     with contextlib.suppress(OSError, ValueError):
-        columns = sorted(read_tensors(locate_table(stage1, method, selection, kept_digest)).items())
+        columns = sorted(read_tensors(path).items())
         return pd.DataFrame({key.partition(" ")[2]: values.numpy() for key, values in columns}).set_index("id")
     return None
 

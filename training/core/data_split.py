@@ -101,12 +101,12 @@ def split_ids(config: Config, dataset: Dataset) -> tuple[Tensor, Tensor]:
 
 def choose_samples(config: Config, dataset: Dataset) -> tuple[Dataset, Tensor, Tensor]:
     """Return the data with a note on the samples that are left out, and the ids for training and for validation."""
-    train_ids, val_ids = validation_split(dataset, config.val_fraction, derive_seed(config.seed, "split"))
+    train_ids, val_ids = validation_split(dataset, config.val_fraction, derive_seed(config.data_seed, "split"))
     if config.separate_tests and not is_published_data(config.dataset_name):  # whose results must stay comparable
         dataset, train_ids, val_ids = leave_out_copies(dataset, train_ids, val_ids)
     if config.max_train is not None:
         strata_n = dataset.task.strata(dataset.targets_n)
-        train_ids = train_ids[subset(strata_n[train_ids], config.max_train, derive_seed(config.seed, "subset"))]
+        train_ids = train_ids[subset(strata_n[train_ids], config.max_train, derive_seed(config.data_seed, "subset"))]
     return dataset, train_ids, val_ids
 
 
@@ -183,7 +183,7 @@ def split_data(config: Config) -> DataSplit:
         config.partition_kind,
         dataset.task.strata(dataset.targets_n)[train_ids].numpy(),
         config.num_workers,
-        derive_seed(config.seed, "partition") % 2**32,
+        derive_seed(config.data_seed, "partition") % 2**32,
         **options,
         owner_n=owner_n,
     )
@@ -194,7 +194,7 @@ def split_data(config: Config) -> DataSplit:
     is_directed = may_augment_photos(vars(config)) and find_direction(dataset)
     original_targets_n = dataset.targets_n
     dataset, corruption = corrupt(
-        dataset, shards, config.flip_labels, config.bad_data, derive_seed(config.seed, "corruption"),
+        dataset, shards, config.flip_labels, config.bad_data, derive_seed(config.data_seed, "corruption"),
         config.worker_flips, config.flip_kind,
     )
     split = DataSplit(dataset, train_ids, val_ids, shards, owners, corruption, has_direction=is_directed)

@@ -155,7 +155,7 @@ class Job:
         if self.config.byzantine is None:
             return None
         return parse_byzantine(
-            self.config.byzantine, self.config.num_workers, derive_seed(self.config.seed, "byzantine")
+            self.config.byzantine, self.config.num_workers, derive_seed(self.config.data_seed, "byzantine")
         )
 
     @cached_property
@@ -164,7 +164,7 @@ class Job:
         c = self.config
         return VirtualTime.draw(
             c.num_workers,
-            derive_seed(c.seed, "virtual time"),
+            derive_seed(c.data_seed, "virtual time"),
             step_ms=c.step_ms,
             row_bytes=self.engine.layout.num_sent * self.samples.dtype.itemsize,
             work_N=self.batches.sizes_N.numpy() / c.batch_size if has_proportional_batches(c) else 1.0,

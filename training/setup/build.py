@@ -299,7 +299,7 @@ def make_topology(config: Config, dataset: Dataset, owners: list[int] | None) ->
     topology = build_topology(
         config.mode,
         config.num_workers,
-        derive_seed(config.seed, "topology") % 2**32,
+        derive_seed(config.data_seed, "topology") % 2**32,
         is_pushed=find_built_in(config.protocol) == "pushsum",
         path=config.topology_file,
         **select_group(config, ShapeFlags),

@@ -24,6 +24,7 @@ from decentralized.utils.config.conditions import asks_graph
 from decentralized.utils.config.defaults import is_default
 from decentralized.utils.config.fields import marked
 from decentralized.utils.config.from_record import file_digests
+from decentralized.utils.config.recipes import PUBLISHED
 from decentralized.utils.config.skew_flags import REMEDIES
 from decentralized.utils.digest import digest_json
 from decentralized.utils.errors import UsageError
@@ -53,6 +54,8 @@ def name_run(config: Config, named_if_changed: tuple[str, ...] = NAMED_IF_CHANGE
         "-".join(map(format_name, algorithm)) + str(config.num_workers),
         partition,
     ]
+    if config.recipe == PUBLISHED:  # which changes only the defaults that a name leaves out
+        main.append(PUBLISHED)
     in_main = (*marked(Config, "named"), "option")
     settings = {name: value for name, value in list_changed_settings(config).items() if name not in named_if_changed}
     settings |= {name: getattr(config, name) for name in named_if_changed if not is_default(config, name)}

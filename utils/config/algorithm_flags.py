@@ -60,8 +60,9 @@ class ProtocolFlags:
         "all algorithms", choices=PROTOCOLS, marks="named",
     )
     recipe: str | None = flag(
-        None, help="take the defaults for a situation. The recipe 'skewed' suits workers whose classes differ widely "
-        "(docs/manual/algorithms.md)", choices=("skewed",), changes_results=False,
+        None, help="take other defaults. 'published' runs the textbook: equal batches and weights, local BatchNorm, no "
+        "logit adjustment, the published formulas, --objective loss and --selection top. 'skewed' suits workers whose "
+        "classes differ widely (docs/manual/algorithms.md)", choices=("published", "skewed"), changes_results=False,
     )
     order: str = flag(
         "atc", help="with --protocol gossip: when workers average. 'atc' (adapt, then combine) averages after the "

@@ -26,6 +26,7 @@ from decentralized.utils.config.network_kinds import (
     TABLE_NETWORKS,
     read_hub_family,
 )
+from decentralized.utils.config.recipes import PUBLISHED, PUBLISHED_TRAINING, SKEWED
 from decentralized.utils.config.skew_flags import may_use
 from decentralized.utils.config.subject import find_subject
 from decentralized.utils.registry import BUILT_IN, NEIGHBOURS, SERVERLESS, SERVERS, find_built_in, get_reader_name
@@ -57,7 +58,8 @@ def choose_defaults(command: type[Config], flags: Mapping[str, Any]) -> dict[str
 
     def settle(name: str, choose: Callable[[Settings], object]) -> None:
         if name not in flags and name not in own:
-            defaults[name] = choose(s)
+            is_by_recipe = s.recipe == PUBLISHED and name in PUBLISHED_TRAINING
+            defaults[name] = PUBLISHED_TRAINING[name] if is_by_recipe else choose(s)
             setattr(s, name, defaults[name])
 
     # 1. The data.
@@ -82,8 +84,8 @@ def choose_defaults(command: type[Config], flags: Mapping[str, Any]) -> dict[str
     s.is_fine_tuning = network_kinds.is_fine_tuning(vars(s)) or is_hub_fine_tuning(vars(s))
 
     # 4. The algorithm. --recipe skewed is measured in docs/measurements/algorithms-results.md.
-    settle("protocol", lambda s: "qg" if s.recipe and not prefers_adam(s) else "gossip")
-    settle("qg_momentum", lambda s: 0.7 if s.protocol == "qg" and (s.recipe or is_quick(s)) else Config.qg_momentum)
+    settle("protocol", lambda s: "qg" if s.recipe == SKEWED and not prefers_adam(s) else "gossip")
+    settle("qg_momentum", choose_qg_momentum)
     settle("mode", choose_graph)
     settle("neighbors", lambda s: s.subject.neighbors)
 
@@ -185,9 +187,14 @@ def is_hub_text(s: Settings) -> bool:
 
 def choose_graph(s: Settings) -> str:
     """Return the graph. On ``base``, a few rounds give the exact average."""
-    if s.recipe or s.protocol == "ridge":
+    if s.recipe == SKEWED or s.protocol == "ridge":
         return "base"
     return s.subject.graph
+
+
+def choose_qg_momentum(s: Settings) -> float:
+    """Return the momentum of ``qg``. Large rates need less."""
+    return 0.7 if s.protocol == "qg" and (s.recipe == SKEWED or is_quick(s)) else Config.qg_momentum
 
 
 def prefers_adam(s: Settings) -> bool:
@@ -236,7 +243,7 @@ def choose_training(s: Settings) -> Training:
     if s.is_fine_tuning:
         return plan_fine_tuning(s)
     usual = Training(**s.subject.plan_training(s))
-    if s.recipe and s.optimizer not in ADAM and s.model not in QUICK_NETWORKS:
+    if s.recipe == SKEWED and s.optimizer not in ADAM and s.model not in QUICK_NETWORKS:
         usual = usual._replace(batch_size=16, lr=0.2)
     training = plan_for_network(s, usual)
     if s.protocol == "ridge":
@@ -321,7 +328,7 @@ def suits(s: Settings, remedy: str, *protocols: str) -> bool:
 
 def choose_logit_adjustment(s: Settings) -> float:
     """Return half an adjustment for our own quick networks. It changes the loss, so others keep the plain one."""
-    is_wanted = s.recipe or (s.model in QUICK_NETWORKS and s.trainable == "all")
+    is_wanted = s.recipe == SKEWED or (s.model in QUICK_NETWORKS and s.trainable == "all")
     return 0.5 if is_wanted and suits(s, "logit_adjustment", "gossip", "qg") else 0.0
 
 

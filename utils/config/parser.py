@@ -22,6 +22,7 @@ from decentralized.utils.config.fields import GROUPS, OPTION, read_type_hints
 from decentralized.utils.config.from_record import read_recorded, recorded_fields, recorded_files
 from decentralized.utils.config.idle_flags import check_given, check_momentum
 from decentralized.utils.config.named_run import check_single_run, find_last_pruning, find_record, locate_named_run
+from decentralized.utils.config.recipes import PUBLISHED, PUBLISHED_PRUNING, PUBLISHED_TRAINING, follow_recipe
 from decentralized.utils.config.second_network import divide_flags
 from decentralized.utils.config.suggestions import suggest_flag
 from decentralized.utils.errors import USER_NAMES, UsageError, name_flag, spell_flags
@@ -48,7 +49,7 @@ EPILOG = (
 
 OVERVIEW = {  # what --help shows, as far as a command has these flags
     "the experiment": "pruning_algorithm train_ratio selection stage stage2_from dataset_name dataset_path download "
-    "model num_workers mode alpha epochs flip_labels flip_kind score_formula seeds",
+    "model num_workers mode alpha epochs flip_labels flip_kind recipe seeds split_seed",
     "training": "image_size batch_size lr protocol device",
     "the run's folder": "results_dir run_name stage1_dir resume overwrite plots",
     "extras": "label_column checked_labels check_with explain",
@@ -361,12 +362,16 @@ def make_config(config_class: type[C], given: Mapping[str, Any], varied: bool = 
             recorded = {name: value for name, value in recorded.items() if name in Config.__dataclass_fields__}
             if flag == "run_name" and (last := find_last_pruning(config_class, given)):
                 recorded = recorded_fields(last, read_recorded(last), config_class) | recorded
+        if given.get("recipe") == PUBLISHED:  # a stage 1 that is continued or scored keeps its training
+            recorded = {name: value for name, value in recorded.items() if name not in PUBLISHED_PRUNING}
+            recorded |= PUBLISHED_TRAINING if flag == "config" else {}
         if given.keys() & {"protocol", "model"} and recorded.get("option"):
             replaced = config_class(**{**recorded, **given, "option": recorded["option"]})
             recorded["option"] = drop_unused_options(replaced).option
         merged = {name: (*recorded.get(name, ()), *given[name]) for name in OPTIONS if name in given}
         config = config_class(**{**recorded, **given, **merged})
         config = dataclasses.replace(config, **recorded_files(source, record, config, given))
+    config = follow_recipe(config)
     if not varied:
         if given.keys() & OPTIONS:
             check_options(config, config.option, given.get("stage2_option", ()))

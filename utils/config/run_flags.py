@@ -36,6 +36,10 @@ class FolderFlags:
         0, help="random seed for the partition, the initial parameters, the batches and the graph", check=NOT_NEGATIVE,
         marks="named",
     )
+    split_seed: int | None = flag(
+        None, help="fix the data by this seed: the validation samples, the shards, planted noise and a random graph. "
+        "--seed and --seeds then change only the training (default: --seed)", check=NOT_NEGATIVE,
+    )
     seeds: int = flag(
         1, help="train N runs with the seeds --seed, --seed + 1, ..., and report their mean and standard deviation",
         check=SEEDS, changes_results=False,

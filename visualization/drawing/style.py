@@ -264,11 +264,11 @@ def worker_lines(axes: Axes, lines: Lines, x: str, key: str, label: str = "") ->
     axes.autoscale_view()
 
 
-def mark_pruning(axes: Axes, runs: Sequence[Lines], name: str = PRUNING) -> None:
+def mark_pruning(axes: Axes, runs: Sequence[Lines], name: str = PRUNING, x: str = "epoch") -> None:
     """Mark the epochs at which stages continue from an earlier one: their round 0 lies there."""
-    starts = {lines[0].get("epoch") for lines in runs if lines and lines[0].get("round") == 0}
-    left_edge = min((lines[0].get("epoch") or 0 for lines in runs if lines), default=0)
-    right_edge = max((lines[-1].get("epoch") or 0 for lines in runs if lines), default=0)
+    starts = {lines[0].get(x) for lines in runs if lines and lines[0].get("round") == 0}
+    left_edge = min((lines[0].get(x) or 0 for lines in runs if lines), default=0)
+    right_edge = max((lines[-1].get(x) or 0 for lines in runs if lines), default=0)
     for epoch in sorted(filter(None, starts - {left_edge})):
         along_x = axes.get_xaxis_transform()
         axes.add_collection(
