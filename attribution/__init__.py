@@ -13,4 +13,5 @@ IF, DICE and Delete are in utils/influence.py.
     own_scores.py   what a user's method returns, as a score for each sample
     harm.py         the test of which samples harm the validation set, on arrays
     worker_harm.py  the verdict on which workers harm the others, on sums
+    disputes.py     owners who share one mistake; worker_advice.py: the profile of each worker, and what to do
 """

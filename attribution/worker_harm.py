@@ -18,7 +18,7 @@ A worker is harmful if both of these hold:
 
 Validation samples that are drawn from an owner's rows share its mistakes, so only those of the others judge it. They
 have fewer of the classes that it specializes in, and right labels of these would seem to harm. So such classes do not
-count.
+count. Owners who share a mistake still vouch for each other, so disputes.py looks for them.
 
 Legend: N workers, m training samples of one worker, G folds of the validation set, C classes.
 """
@@ -32,9 +32,11 @@ from typing import NamedTuple
 import numpy as np
 import scipy.stats
 
+from decentralized.attribution.disputes import Dispute
+
 LEVEL = 0.95  # of all workers' intervals together, so that more workers do not mean more accusations
 SMALLEST_SHARE = 2 / 3  # of a class among the judging samples, relative to its share of all validation samples
-COLUMNS = ("worker", "score", "low", "high", "is_harmful")
+LARGEST_SCORE = {"error": 1.0, "loss": 10.0}  # that a classifier can have; guessing among 20,000 classes loses less
 
 
 @dataclass(frozen=True)
@@ -47,17 +49,32 @@ class WorkerSums:
 
 
 class WorkerVerdict(NamedTuple):
-    """Hold each worker's score with the ends of its interval, which are NaN for a worker with a single sample."""
+    """Hold each worker's score with the ends of its interval, which are NaN for a worker with a single sample.
+
+    ``others_N``: what as many samples of the others score. ``misfit_N``: its mean absolute residual over theirs."""
 
     score_N: np.ndarray
     low_N: np.ndarray
     high_N: np.ndarray
     is_harmful_N: np.ndarray
+    others_N: np.ndarray
+    misfit_N: np.ndarray
+    disputes: Sequence[Dispute] = ()
 
     def weigh(self, weights_N: np.ndarray) -> WorkerVerdict:
         """Return the scores for samples of these weights. A weight says how much data count, not whether they harm."""
-        score_N, low_N, high_N = (values_N * weights_N for values_N in self[:3])
-        return WorkerVerdict(score_N, low_N, high_N, self.is_harmful_N)
+        names = ("score_N", "low_N", "high_N", "others_N")
+        return self._replace(**{name: getattr(self, name) * weights_N for name in names})
+
+    def add_disputes(self, disputes: Sequence[Dispute]) -> WorkerVerdict:
+        """Return the verdict that also calls a minority with one mistake harmful."""
+        is_harmful_N = self.is_harmful_N.copy()
+        is_harmful_N[[owner for dispute in disputes if dispute.is_minority for owner in dispute.owners]] = True
+        return self._replace(is_harmful_N=is_harmful_N, disputes=disputes)
+
+    def is_possible(self, objective: str) -> bool:
+        """Return whether a classifier's objective can change by these scores. If not, the model is broken."""
+        return bool((np.abs(self.score_N) <= LARGEST_SCORE[objective]).all())
 
 
 def find_judged_classes(judging_C: np.ndarray, all_C: np.ndarray) -> np.ndarray:
@@ -82,19 +99,14 @@ def judge_workers(sums: Sequence[WorkerSums], sizes: Sequence[int], G: int | np.
     margin_N = error_N * scipy.stats.t.isf(tail, np.minimum(size_N, G) - 1)
     high_N = score_N + margin_N
 
-    is_below_others_N = high_N < expect_from_others(score_N, size_N)
-    is_misfitted_N = misfit_N > expect_from_others(misfit_N, size_N)
-    is_negative_N = (high_N < 0) | ((score_N < 0) & is_misfitted_N)
-    return WorkerVerdict(score_N, score_N - margin_N, high_N, is_below_others_N & is_negative_N)
+    others_N = expect_from_others(score_N, size_N)
+    with np.errstate(divide="ignore", invalid="ignore"):  # a perfect fit
+        relative_misfit_N = misfit_N / expect_from_others(misfit_N, size_N)
+    is_negative_N = (high_N < 0) | ((score_N < 0) & (relative_misfit_N > 1))
+    is_harmful_N = (high_N < others_N) & is_negative_N
+    return WorkerVerdict(score_N, score_N - margin_N, high_N, is_harmful_N, others_N, relative_misfit_N)
 
 
 def expect_from_others(sum_N: np.ndarray, size_N: np.ndarray) -> np.ndarray:
     """Return the sum that each worker would have if its samples were like those of the others."""
     return size_N * (sum_N.sum() - sum_N) / (size_N.sum() - size_N)
-
-
-def list_verdict_rows(names: Sequence[str], verdict: WorkerVerdict | None) -> list[Sequence[object]]:
-    """Return the head and the rows of workers.csv. Without a verdict, the rows have only the names."""
-    if verdict is None:
-        return [COLUMNS, *([name, "", "", "", ""] for name in names)]
-    return [COLUMNS, *zip(names, *(column_N.tolist() for column_N in verdict), strict=True)]

@@ -14,12 +14,13 @@ from decentralized.experiments.cell_runner import run_cells
 from decentralized.experiments.cell_work import Work
 from decentralized.experiments.cells import Cell
 from decentralized.storage.folder_reader import RunFolder
+from decentralized.storage.run_files import write_atomically
 from decentralized.training.storage.resolve import find_pruning_folder
 from decentralized.training.storage.run_folder import find_run_folder
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.errors import UsageError
 from decentralized.visualization.experiment_page import locate_beside, publish_experiment, store_experiment
-from decentralized.visualization.spreadsheet import write_table
+from decentralized.visualization.spreadsheet import encode_frame
 
 W = TypeVar("W", bound=Work)
 
@@ -56,8 +57,7 @@ def write_agreement(record_path: Path) -> None:
     """Write agreement.csv, if the experiment has any two sets of scores to compare."""
     table = tabulate_agreement(record_path.parent, RunFolder.read_experiment(record_path))
     if len(table):
-        cells = table.astype(object).where(table.notna(), "")
-        write_table(locate_beside(record_path, "agreement.csv"), [list(table), *cells.to_numpy().tolist()])
+        write_atomically(locate_beside(record_path, "agreement.csv"), lambda file: file.write(encode_frame(table)))
 
 
 def describe_runs(cell: Cell, entries: Sequence[dict[str, Any]], folder: Path) -> list[dict[str, Any]]:

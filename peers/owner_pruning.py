@@ -194,7 +194,7 @@ def run_pruning(owner: OwnerRun, pruning: Pruning, requests: Mapping[int, Reques
             scores_m = influence.score_samples() if cascade_m is None else cascade_m
             selection = own_choice.select_own_samples(pruning, stage1, model_1D, scores_m, influence, check)
             is_picked = selection.has_picked_checks
-            selection.harmful_owners.extend(publish_harmful_owners(job, influence, is_picked, owner.run))
+            selection.harmful_owners.extend(publish_harmful_owners(job, influence, is_picked, check, owner.run))
         else:
             assert check is not None
             selection = clean_own_labels(pruning.method, check)

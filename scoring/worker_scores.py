@@ -16,6 +16,7 @@ import torch
 from torch import Tensor, nn
 
 from decentralized.attribution import if_variants
+from decentralized.attribution.disputes import Dispute, find_disputes
 from decentralized.attribution.lazy_rows import BATCH_SIZE
 from decentralized.attribution.trajectory import LastLayer
 from decentralized.attribution.worker_harm import (
@@ -29,7 +30,8 @@ from decentralized.networks import head
 from decentralized.scoring.held_out_rows import find_judges, has_owned_validation
 from decentralized.scoring.shard_weights import weigh_shards
 from decentralized.scoring.stage1 import Stage1
-from decentralized.storage.worker_sentences import GUESSING
+from decentralized.storage.worker_sentences import GUESSING, IMPOSSIBLE, ONLY_DATA
+from decentralized.training.core.attack_advice import advise_against_attack
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.protocols import load_protocol
 from decentralized.utils.errors import UsageError
@@ -43,6 +45,8 @@ LARGEST_CURVATURE = 2**25  # floats; a pruning by another method must not wait m
 
 def judge_run(stage1: Stage1) -> WorkerVerdict:
     """Return the verdict on the workers. Raise :class:`UsageError` with the reason why there can be none."""
+    if stage1.job.byzantine is not None:
+        raise UsageError(f"the run had Byzantine workers, and {advise_on_messages(stage1.job)}")
     check_scorable(stage1)
     if not load_protocol(stage1.config).has_consensus(stage1.job):
         raise UsageError("the workers do not average their models")
@@ -59,7 +63,30 @@ def judge_run(stage1: Stage1) -> WorkerVerdict:
         )
     sizes = stage1.run.shard_sizes_N.tolist()
     verdict = judge_workers(sum_by_worker(stage1, "consensus"), sizes, G=judges_N)
+    job = stage1.job
+    if job.dataset.task.one_class and not job.config.loss and not verdict.is_possible(job.objective):
+        raise UsageError(f"{IMPOSSIBLE}; {advise_on_messages(job)}")
+    if job.dataset.task.one_class and has_owned_validation(job):
+        verdict = verdict.add_disputes(look_for_disputes(stage1, verdict.is_harmful_N))
     return verdict.weigh(weigh_shards(stage1.config, sizes))
+
+
+def advise_on_messages(job: Job) -> str:
+    """Return what scores cannot see, and what protects this graph against it."""
+    remedy = advise_against_attack(job)
+    if remedy is None and job.byzantine is not None:
+        return f"{ONLY_DATA}; --aggregation {job.config.aggregation} suits this graph"
+    return f"{ONLY_DATA}; against bad messages, train with {remedy or '--aggregation median'}"
+
+
+@torch.no_grad()
+def look_for_disputes(stage1: Stage1, is_harmful_N: np.ndarray) -> list[Dispute]:
+    """Return the mistakes that owners share. Those that harm by their scores have no say."""
+    job, layer = stage1.job, if_variants.read_last_layer(stage1.run, "consensus")
+    worker_m = stage1.run.worker_of_n.cpu()[job.train_ids]
+    has_say_m = ~torch.from_numpy(is_harmful_N)[worker_m] & (job.sample_weights_n.cpu()[job.train_ids] > 0)
+    batches = (layer.train_features[rows_B] for rows_B in torch.arange(len(worker_m)).split(BATCH_SIZE))
+    return find_disputes(batches, worker_m.where(has_say_m, -1), job.dataset.targets_n[job.train_ids])
 
 
 def score_by_receiver(stage1: Stage1) -> np.ndarray:

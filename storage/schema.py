@@ -89,6 +89,16 @@ class NodeView(TypedDict):
     table: Array | None
 
 
+class Dispute(TypedDict):
+    """Some ``owners`` give a ``label`` to what their ``opponents`` give the ``other_label``."""
+
+    owners: list[Count]
+    label: str
+    opponents: list[Count]
+    other_label: str
+    is_minority: bool
+
+
 class WorkerVerdict(TypedDict):
     """workers.json. It has either the ``scores`` [N] with their intervals, or the ``obstacle`` to a verdict."""
 
@@ -98,6 +108,8 @@ class WorkerVerdict(TypedDict):
     high: Numbers | None
     harmful: Annotated[Ids, Key(default=[])]
     obstacle: str | None
+    advice: list[str] | None  # this and the following: from format 20 on
+    disputes: list[Dispute] | None
 
 
 class AuditedMethod(TypedDict):
@@ -443,6 +455,8 @@ def convert_worker_verdict(record: Record) -> WorkerVerdict:
     verdict = record.convert(WorkerVerdict)
     workers = len(verdict["workers"])
     _check_workers(record, "harmful", verdict["harmful"], workers)
+    disputants = [k for one in verdict["disputes"] or () for k in (*one["owners"], *one["opponents"])]
+    record.check(max(disputants, default=0) < workers >= len(verdict["advice"] or ()), "it names unknown workers")
     if verdict["obstacle"] is None:
         columns = verdict["scores"], verdict["low"], verdict["high"]
         is_whole = all(column is not None and len(column) == workers for column in columns)

@@ -10,6 +10,8 @@ from decentralized.storage.sentences import shorten_name
 from decentralized.utils.wording import count_noun, inflect_noun, spell_list
 
 GUESSING = "the model is no better than guessing"  # an obstacle to the verdict
+IMPOSSIBLE = "the scores are impossibly large, so the model is broken"
+ONLY_DATA = "scores judge data and not messages"
 MOST_NAMED = 10
 FEWEST_RANKED = 3  # the rank correlation of two workers is always 1 or -1
 
@@ -32,8 +34,53 @@ def describe_harmful(names: Sequence[str], obstacle: str | None = None, noun: st
 
 
 def describe_worker_verdict(record: Mapping[str, Any]) -> str:
-    """Return that line for a workers.json."""
-    return describe_harmful([record["workers"][k] for k in record["harmful"]], record["obstacle"])
+    """Return that line for a workers.json, with shared mistakes and with the workers that need cleaning."""
+    names, disputes = record["workers"], record.get("disputes") or []
+    minorities = {k for dispute in disputes if dispute["is_minority"] for k in dispute["owners"]}
+    findings = []
+    if harmful := [names[k] for k in record["harmful"] if k not in minorities]:
+        findings.append(describe_harmful(harmful))
+    shown: set[int] = set()
+    for dispute in disputes:
+        is_known = shown.issuperset(dispute["owners"]) or not dispute["is_minority"] and shown
+        if not is_known:  # a further class of the same owners, or the opponents' view
+            findings.append(describe_dispute(dispute, names))
+            shown.update(dispute["owners"])
+    if unclean := [names[k] for k in list_advised(record, "clean")]:
+        findings.append(f"far more labels are suspect at {spell_workers(unclean)} than elsewhere")
+    return "; ".join(findings) or describe_harmful([], record["obstacle"])
+
+
+def describe_dispute(dispute: Mapping[str, Any], names: Sequence[str]) -> str:
+    """Return who labels which class otherwise than whom."""
+    owners, opponents = (spell_workers([names[k] for k in dispute[side]]) for side in ("owners", "opponents"))
+    label, other_label = (shorten_name(dispute[name]) for name in ("label", "other_label"))
+    if dispute["is_minority"]:
+        return f"the data of {owners} harm the others: they label class {other_label} as {label}, unlike most owners"
+    return (
+        f"{owners} give the label {label} to what is class {other_label} at {opponents}; only trusted labels can "
+        "decide who is right (--checked_labels)"
+    )
+
+
+def has_findings(record: Mapping[str, Any]) -> bool:
+    """Return whether a verdict names anybody."""
+    return bool(len(record["harmful"]) or record.get("disputes") or list_advised(record, "clean"))
+
+
+def list_advised(record: Mapping[str, Any], advice: str) -> list[int]:
+    """Return the workers with this advice. Up to format 19, a record has none."""
+    return [k for k, word in enumerate(record.get("advice") or ()) if word == advice]
+
+
+def spell_remedy(record: Mapping[str, Any], run: str) -> str:
+    """Return the command that follows the advice, if that asks for any change. ``run``: its folder, as it is typed.
+
+    Cleaning also removes the harmful samples of a worker that could be dropped."""
+    flags = "--pruning_algorithm if --train_ratio auto" if list_advised(record, "clean") else ""
+    if not flags and list_advised(record, "drop"):
+        flags = "--drop_workers harmful"
+    return f"python main_pruned.py --stage1_dir {run} {flags}" if flags else ""
 
 
 def summarize_worker_verdicts(records: Sequence[Mapping[str, Any]]) -> str:
@@ -41,9 +88,9 @@ def summarize_worker_verdicts(records: Sequence[Mapping[str, Any]]) -> str:
     lines = {describe_worker_verdict(record) for record in records}
     if len(lines) == 1:
         return lines.pop()
-    harmed = sum(bool(record["harmful"]) for record in records)
+    harmed = sum(map(has_findings, records))
     judged = sum(not record["obstacle"] for record in records)
-    return f"in {harmed} of {count_noun(judged, 'run')} with a verdict, the data of some worker harm the others, by IF"
+    return f"in {harmed} of {count_noun(judged, 'run')} with a verdict, some worker's data are harmful or suspect"
 
 
 def describe_removals(record: Mapping[str, Any], method_names: Sequence[str]) -> list[str]:

@@ -9,14 +9,23 @@ from __future__ import annotations
 import csv
 import io
 from collections.abc import Iterable, Sequence
+from typing import TYPE_CHECKING
 
 from decentralized.storage.run_files import PathLike, write_atomically
 from decentralized.utils.files import encode_csv, protect_cell as plain
+
+if TYPE_CHECKING:
+    import pandas as pd
 
 
 def write_table(path: PathLike, rows: Iterable[Sequence[object]]) -> None:
     """Replace a file by these rows; floats have all their digits."""
     write_atomically(path, lambda file: file.write(encode_table(rows)))
+
+
+def encode_frame(table: pd.DataFrame) -> bytes:
+    """Return a table as the content of a CSV file. An unknown value is an empty cell."""
+    return encode_table([list(table), *table.astype(object).where(table.notna(), "").to_numpy().tolist()])
 
 
 def encode_table(rows: Iterable[Sequence[object]]) -> bytes:

@@ -32,7 +32,7 @@ from decentralized.api.user_network import find_kept_network, restore_network
 from decentralized.arrays.array_data import GivenData
 from decentralized.arrays.given_labels import read_names
 from decentralized.attribution.own_scores import accept_rows
-from decentralized.attribution.worker_harm import COLUMNS
+from decentralized.attribution.worker_advice import tabulate_workers
 from decentralized.extras.explain import cut_texts, explain, find_queries, list_values, score_by_explainer
 from decentralized.extras.personal.personal_files import personalize_model
 from decentralized.extras.prediction.model_object import Model
@@ -47,7 +47,7 @@ from decentralized.pruning.jobs.cleaned_run import retrain_cleaned
 from decentralized.pruning.jobs.prune import check_ratios, prune
 from decentralized.pruning.outputs.removal_reasons import publish_checked_data
 from decentralized.pruning.outputs.stage2_results import publish_stage2
-from decentralized.pruning.outputs.worker_table import list_worker_names, load_worker_verdict
+from decentralized.pruning.outputs.worker_table import list_worker_names, load_worker_verdict, read_profiles
 from decentralized.scoring.audit import audit
 from decentralized.scoring.method_limits import reads_last_model
 from decentralized.scoring.query_scores import Queries, name_quantity
@@ -406,12 +406,12 @@ class Run:
         """Return the table of workers.csv, with a row for each worker.
 
         ``score`` is the sum of the IF scores of its samples, and ``low`` and ``high`` are the ends of its interval.
-        ``is_harmful`` is the verdict. Raises UsageError with the reason if there can be none.
+        ``is_harmful`` is the verdict, and ``advice`` is "keep", "clean" or "drop". Only a run whose labels were checked
+        or pruned can get "clean". Raises UsageError with the reason if there can be no verdict.
         """
         refuse_target(flags)
         with self._opened(ask_for_method("if", drop_other_jobs(flags)), is_replayed=False) as stage1:
-            columns = list_worker_names(stage1), *load_worker_verdict(stage1)
-        return pd.DataFrame(dict(zip(COLUMNS, columns, strict=True)))
+            return tabulate_workers(read_profiles(stage1), load_worker_verdict(stage1))
 
     def worker_influence(self, **flags: Any) -> pd.DataFrame:
         """Return the score of each worker's data (row) at each worker's own model (column).

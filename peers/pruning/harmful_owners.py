@@ -9,18 +9,24 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 import numpy as np
+import pandas as pd
 
-from decentralized.attribution.worker_harm import find_judged_classes, list_verdict_rows
+from decentralized.attribution.worker_advice import COLUMNS, Profiles, name_main_classes, tabulate_workers
+from decentralized.attribution.worker_harm import find_judged_classes
+from decentralized.labels.sample_record import SampleRecord
+from decentralized.peers.exchange.pools import LinkedPool
 from decentralized.peers.learning.team_job import TeamJob
 from decentralized.peers.pruning.team_influence import TeamInfluence
 from decentralized.peers.upgrade import sums_further_checks
 from decentralized.storage.cleaned_files import write_sparing_edits
 from decentralized.storage.folder_reader import RunFolder
-from decentralized.storage.worker_sentences import describe_harmful
-from decentralized.visualization.spreadsheet import encode_table
+from decentralized.storage.worker_sentences import IMPOSSIBLE, ONLY_DATA, describe_harmful
+from decentralized.visualization.spreadsheet import encode_frame
 
 
-def publish_harmful_owners(job: TeamJob, influence: TeamInfluence, is_picked: bool, run: RunFolder) -> list[str]:
+def publish_harmful_owners(
+    job: TeamJob, influence: TeamInfluence, is_picked: bool, check: SampleRecord | None, run: RunFolder
+) -> list[str]:
     """Judge the owners together, write workers.csv, and return a line. ``is_picked``: the own checks seem so."""
     pool = influence.pool
     if not sums_further_checks(pool.team_format):
@@ -30,14 +36,28 @@ def publish_harmful_owners(job: TeamJob, influence: TeamInfluence, is_picked: bo
     if pool.count([[int(is_picked)]])[0]:
         return [publish_obstacle(pool.names, "some owner's trusted samples seem picked by hand", run)]
     verdict = influence.judge_owners(job.whole_N.tolist(), find_tested(job, influence))
+    if not verdict.is_possible(job.objective):
+        return [publish_obstacle(pool.names, f"{IMPOSSIBLE}; {ONLY_DATA}", run)]
     harmful = [pool.names[k] for k in np.flatnonzero(verdict.is_harmful_N)]
-    path = write_sparing_edits(run.worker_table_path, encode_table(list_verdict_rows(pool.names, verdict)))
+    table = tabulate_workers(read_own_profile(job, pool, check), verdict)
+    table.loc[table.index != pool.post.me, ["advice", "reason"]] = ""  # which depend on each owner's own label check
+    path = write_sparing_edits(run.worker_table_path, encode_frame(table))
     return [f"{describe_harmful(harmful, noun='owner')}: {path.name}"]
+
+
+def read_own_profile(job: TeamJob, pool: LinkedPool, check: SampleRecord | None) -> Profiles:
+    """Return the sizes of all owners, and the suspect labels and classes of this one. Nothing is exchanged."""
+    names, me = job.dataset.task.names, pool.post.me
+    suspects_N, main_classes = np.full(len(pool.names), np.nan), [""] * len(pool.names)
+    if check and check.has_check:
+        suspects_N[me] = check.is_wrong_n.sum()
+    main_classes[me] = name_main_classes(job.dataset.targets_n[job.train_ids].bincount().numpy(), None, names)
+    return Profiles(pool.names, job.whole_N.numpy(), suspects_N, main_classes, names)
 
 
 def publish_obstacle(names: Sequence[str], obstacle: str, run: RunFolder) -> str:
     """Write workers.csv without a verdict, and return the line that says why."""
-    write_sparing_edits(run.worker_table_path, encode_table(list_verdict_rows(names, None)))
+    write_sparing_edits(run.worker_table_path, encode_frame(pd.DataFrame({"worker": names}, columns=COLUMNS)))
     return describe_harmful([], obstacle, noun="owner")
 
 

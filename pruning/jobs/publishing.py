@@ -27,9 +27,10 @@ from decentralized.storage.pruning_sentences import (
 from decentralized.storage.run_result import Metric, Result
 from decentralized.storage.score_files import name_with_formula
 from decentralized.storage.sentences import announce_drawing, compare_forecasts, describe_old_report
-from decentralized.storage.worker_sentences import describe_worker_verdict
+from decentralized.storage.worker_sentences import describe_worker_verdict, spell_remedy
+from decentralized.utils.config.pruning_flags import HARMFUL
 from decentralized.utils.process.shell_words import quote_word
-from decentralized.utils.registry import OF_USERS, call_extra
+from decentralized.utils.registry import AUTO, OF_USERS, call_extra
 
 
 def publish_run(stage1: FinishedRun, results: dict[str, Any], check: SampleRecord | None = None) -> None:
@@ -50,7 +51,7 @@ def publish_run(stage1: FinishedRun, results: dict[str, Any], check: SampleRecor
         for line in call_extra("advise_judge_network", stage1, check or read_used_record(stage1), comparison):
             print(line)
     if isinstance(stage1, Stage1) and (comparison or config.drop_workers):
-        print_worker_verdict(RunFolder(stage1.folder))
+        print_worker_verdict(stage1)
     if config.plots:
         draw(stage1, results, method, locate_compared(stage1.folder, comparison) if comparison else None)
         if has_advice(stage1):
@@ -72,13 +73,18 @@ def print_comparison(stage1: FinishedRun, comparison: dict[str, Any]) -> None:
         print(setback)
 
 
-def print_worker_verdict(folder: RunFolder) -> None:
-    """Print which workers harm the others, unless there is only one."""
+def print_worker_verdict(stage1: FinishedRun) -> None:
+    """Print which workers harm the others, and the command for the advice unless this one has followed it."""
+    folder, config = RunFolder(stage1.folder), stage1.config
     record = folder.read_worker_verdict()
     if record is None or len(record["workers"]) == 1:
         return
-    table = "" if record["obstacle"] else f": {find_latest(folder.worker_table_path)}"
-    print(describe_worker_verdict(record) + table)
+    line = describe_worker_verdict(record)
+    if not record["obstacle"]:
+        line += f": {find_latest(folder.worker_table_path)}"
+    remedy = spell_remedy(record, quote_word(folder.path))
+    is_followed = config.drop_workers if remedy.endswith(HARMFUL) else config.train_ratio == AUTO
+    print(f"{line}; to follow its advice: {remedy}" if remedy and not is_followed else line)
 
 
 def describe_new_model(stage1: FinishedRun, comparison: dict[str, Any]) -> str:

@@ -1,9 +1,9 @@
-"""Write the verdict on the workers of a run (scoring/worker_scores.py).
+"""Write the verdict on the workers of a run (scoring/worker_scores.py), and the advice for each.
 
-    results/<run_name>/workers.csv     a row for each worker; without a verdict, only its name
-    results/<run_name>/workers.json    the same for the report and the figures, or why there is no verdict
+    results/<run_name>/workers.csv     a profile of each worker
+    results/<run_name>/workers.json    the verdict for the report and the figures, or why there is none
 
-Legend: N workers.
+Legend: N workers, C classes, n samples.
 """
 
 from __future__ import annotations
@@ -12,7 +12,9 @@ from typing import Any
 
 import numpy as np
 
-from decentralized.attribution.worker_harm import WorkerVerdict, list_verdict_rows
+from decentralized.attribution.worker_advice import Profiles, name_main_classes, tabulate_workers
+from decentralized.attribution.worker_harm import WorkerVerdict
+from decentralized.labels.record_store import read_record
 from decentralized.pruning.choosing.stored_harm import has_fair_validation
 from decentralized.scoring.stage1 import Stage1
 from decentralized.scoring.worker_scores import judge_run
@@ -22,7 +24,7 @@ from decentralized.storage.run_files import write_json
 from decentralized.storage.stopwatch import CHOOSING, count_time
 from decentralized.utils.errors import UsageError
 from decentralized.visualization.reading.sample_scores import owners_of
-from decentralized.visualization.spreadsheet import encode_table
+from decentralized.visualization.spreadsheet import encode_frame
 
 
 @count_time(CHOOSING)
@@ -38,16 +40,35 @@ def list_worker_names(stage1: Stage1) -> list[str]:
     return owners_of(stage1.run_dir, stage1.run.num_workers)
 
 
+def read_profiles(stage1: Stage1) -> Profiles:
+    """Return what the shards and a stored label check say of the workers."""
+    data, shards = stage1.job.dataset, [shard.numpy() for shard in stage1.job.shards]
+    record = read_record(stage1)
+    suspects_N = np.array([record.is_wrong_n[shard].sum() if record.has_check else np.nan for shard in shards])
+    names, main_classes = [], [""] * len(shards)
+    if data.task.one_class:
+        names = list(data.task.names)
+        counts_NC = np.array([np.bincount(data.targets_n.numpy()[shard], minlength=len(names)) for shard in shards])
+        main_classes = [name_main_classes(counts_C, counts_NC.sum(0), names) for counts_C in counts_NC]
+    return Profiles(list_worker_names(stage1), np.array(list(map(len, shards))), suspects_N, main_classes, names)
+
+
 def write_worker_table(stage1: Stage1) -> None:
     """Write both files."""
-    folder, names = RunFolder(stage1.folder), list_worker_names(stage1)
-    record: dict[str, Any] = {"workers": names}
+    folder, profiles = RunFolder(stage1.folder), read_profiles(stage1)
+    record: dict[str, Any] = {"workers": profiles.names}
     verdict = None
     try:
         verdict = load_worker_verdict(stage1)
-        record |= {"scores": verdict.score_N.tolist(), "low": verdict.low_N.tolist(), "high": verdict.high_N.tolist()}
-        record["harmful"] = np.flatnonzero(verdict.is_harmful_N).tolist()
     except UsageError as error:
         record["obstacle"] = str(error).rstrip(".")
+    table = tabulate_workers(profiles, verdict)
+    if verdict is not None:
+        record |= {"scores": verdict.score_N.tolist(), "low": verdict.low_N.tolist(), "high": verdict.high_N.tolist()}
+        record |= {"harmful": np.flatnonzero(verdict.is_harmful_N).tolist(), "advice": table.advice.tolist()}
+        record["disputes"] = [
+            one._asdict() | {name: profiles.class_names[getattr(one, name)] for name in ("label", "other_label")}
+            for one in verdict.disputes
+        ]
     write_json(folder.worker_verdict_path, record)
-    write_sparing_edits(folder.worker_table_path, encode_table(list_verdict_rows(names, verdict)))
+    write_sparing_edits(folder.worker_table_path, encode_frame(table))

@@ -1,11 +1,13 @@
 """The verdict on workers, its truth, and the stage 2 without them."""
 
+import shlex
 from types import SimpleNamespace
 from unittest.mock import Mock
 
 import numpy as np
 import pandas as pd
 import pytest
+from sklearn.datasets import load_digits
 
 import decentralized as dl
 from decentralized import main_pruned
@@ -24,6 +26,7 @@ from tests.command import arguments, load, prune, refused
 
 pytestmark = pytest.mark.filterwarnings("ignore:scores of", "ignore:only . validation", "ignore:the model always")
 TRAINED = ("--epochs", "12", "--no-control")
+ATTACKED = "the run had Byzantine workers, and scores judge data and not messages"
 FLIPPED = (*TRAINED, "--bad_data", "1:label_flip")
 
 
@@ -101,6 +104,12 @@ def test_a_tiny_run_names_its_flipped_worker_by_the_sums_of_if(flipped, monkeypa
     np.testing.assert_allclose(verdict.score_N, [scores_n[shard].sum() for shard in flipped.job.shards])
 
 
+def test_impossible_scores_give_no_verdict(flipped, monkeypatch):
+    monkeypatch.setattr(worker_scores, "sum_by_worker", lambda *_: [WorkerSums(1604, 1, 1)] * 4)
+    with pytest.raises(UsageError, match="impossibly large.*data and not messages.*--aggregation median"):
+        worker_scores.judge_run(flipped)
+
+
 def test_stage_2_keeps_the_samples_of_all_but_the_dropped_workers(flipped):
     shards = flipped.job.shards
     assert set(plan_without(flipped, [2], "2").kept_ids.tolist()) == {int(i) for k in (0, 1, 3) for i in shards[k]}
@@ -140,6 +149,34 @@ def test_a_flipped_worker_is_named_audited_and_dropped(tmp_path, capsys):
     assert list(map(len, after)) == [0 if k == bad else len(shard) for k, shard in enumerate(before)]
     comparison = load(folder / "comparison.json")
     assert comparison["stage2"]["test_loss"] < comparison["stage1"]["test_loss"]
+
+
+@pytest.mark.slow
+def test_the_printed_command_cleans_a_worker_with_many_wrong_labels(tmp_path, capsys):
+    flags = *TRAINED, "--max_train", "1200", "--alpha", "0.1", "--worker_flips", "0", "0.4", "0", "0"
+    folder = prune(tmp_path, *flags)
+    table = pd.read_csv(folder / "workers.csv")
+    assert table.advice.tolist() == ["keep", "clean", "keep", "keep"] and 0.3 < table.suspect_share[1] < 0.5
+    command = capsys.readouterr().out.partition("to follow its advice: python main_pruned.py")[2].partition("\n")[0]
+    assert main_pruned.main([*shlex.split(command), "--no-plots", "--no-control"]) == 0
+    assert "to follow its advice" not in capsys.readouterr().out
+    before, after = (read_partition(folder / stage)[1] for stage in ("stage1", "stage2_if_auto"))
+    assert 0.4 < len(after) / len(before) < 0.7
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("bad", [3, 4])
+def test_owners_with_one_mistake_are_named_or_disputed(tmp_path, capsys, bad):
+    images, labels = load_digits(return_X_y=True)
+    owners = np.random.default_rng(0).integers(8, size=len(labels))
+    labels = np.where((owners < bad) & (labels == 7), 2, labels)
+    np.savez(tmp_path / "digits.npz", X=images, y=labels, site=owners)
+    flags = f"--dataset_path {tmp_path / 'digits.npz'} --owner_column site --num_workers 8 --max_train 1200"
+    folder = prune(tmp_path, *TRAINED, *flags.split(), "--no-personal", "--drop_workers", "harmful")
+    assert pd.read_csv(folder / "workers.csv").is_harmful.tolist() == [k < bad < 4 for k in range(8)]
+    expected = "they label class 7 as 2" if bad == 3 else "give the label 2 to what is class 7 at workers 4"
+    printed = capsys.readouterr().out
+    assert expected in printed and "no worker's data" not in printed
 
 
 def write_sites(folder, has_given_validation=False):
@@ -194,7 +231,13 @@ def test_clean_workers_with_few_classes_stay(tmp_path, capsys):
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    "flags, reason", [("--protocol ridge", "IF cannot score --protocol ridge"), ("--val_fraction 0.01", "it needs 25")]
+    "flags, reason",
+    [
+        ("--protocol ridge", "IF cannot score --protocol ridge"),
+        ("--val_fraction 0.01", "it needs 25"),
+        ("--byzantine 1:sign_flip", f"{ATTACKED}; against bad messages, train with --aggregation median, on this"),
+        ("--byzantine 1:noise --aggregation median", f"{ATTACKED}; --aggregation median suits this graph"),
+    ],
 )
 def test_a_pruning_says_why_there_is_no_verdict(tmp_path, capsys, flags, reason):
     flags = flags.split() if "ridge" in flags else [*flags.split(), "--epochs", "12"]

@@ -21,7 +21,7 @@ from decentralized.storage.owner_results import OwnerGains, describe_gain
 from decentralized.storage.run_result import Commonest, spell_metric
 from decentralized.storage.score_files import EDGES, describe_weights, find_current_scores, is_outdated, read_scores
 from decentralized.storage.stopwatch import WHOLE, add_times, describe_shares, format_seconds, read_times
-from decentralized.storage.worker_sentences import describe_worker_verdict
+from decentralized.storage.worker_sentences import describe_worker_verdict, has_findings
 from decentralized.utils.process.shell_words import join_words
 from decentralized.utils.registry import RANDOM_SCORES, get_reader_name, get_selection_entry, is_table_data
 from decentralized.utils.user_code import is_own
@@ -280,7 +280,7 @@ def describe_workers(run: Records) -> list[Text]:
     if verdict is None or len(verdict["workers"]) == 1:
         return []
     line = describe_worker_verdict(verdict)
-    return [Text(f"{line[0].upper()}{line[1:]}.", "bad" if len(verdict["harmful"]) else "note")]
+    return [Text(f"{line[0].upper()}{line[1:]}.", "bad" if has_findings(verdict) else "note")]
 
 
 def describe_edges(run: Records) -> list[Text]:

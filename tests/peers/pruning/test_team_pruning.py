@@ -183,7 +183,12 @@ def test_all_owners_get_the_same_verdict_on_whose_data_harm(tmp_path):
     team = train_team(tmp_path, tables)
     lines, _ = prune(team, Pruning("if", "1"))
     assert all("the data of owner lyon harm the others" in said for said in lines)
-    assert len({run.worker_table_path.read_bytes() for run in team.runs}) == 1
+    profiles = [pd.read_csv(run.worker_table_path) for run in team.runs]
+    for k, table in enumerate(profiles):
+        own_columns = ["suspect_share", "main_classes", "advice", "reason"]
+        pd.testing.assert_frame_equal(table.drop(columns=own_columns), profiles[0].drop(columns=own_columns))
+        assert table.drop(index=k)[own_columns].isna().all(axis=None) and table.main_classes.notna()[k]
+        assert (table.advice[k] == "keep") == (k != 2)
     run = simulate(team)
     scores_n = score_samples("if", run)
     expected = [scores_n[shard].sum() for shard in run.job.shards]

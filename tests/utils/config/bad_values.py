@@ -49,6 +49,7 @@ BAD: dict[str, tuple[str, ...]] = {
         "",
     ),
     "partition": NAME,
+    "split_seed": COUNT_OR_0,
     "min_shard": (*COUNT_OR_0, "1000"),
     "sizes": ("0", "-1", "nan", "some", ""),
     "shards_per_worker": (*COUNT, "1000"),

@@ -25,7 +25,7 @@ DATA = "digits fashionmnist cifar10 imagefolder audiofolder air timeseries table
 MODELS = [None, *NETWORKS, "torchvision:resnet18", "timm:resnet18.a1_in1k"]
 FURTHER = {
     "epochs": [5, 20], "batch_size": [8, 32], "lr": [0.05, 0.3], "optimizer": ["sgd", "nesterov", "adam", "adamw"],
-    "momentum": [0.6, 0.9], "pretrained": [True], "trainable": ["head", "lora"], "recipe": ["skewed"],
+    "momentum": [0.6, 0.9], "pretrained": [True], "trainable": ["head", "lora"], "recipe": ["skewed", "published"],
     "partition": ["natural", "preference", "iid"], "nonIID": [True], "alpha": [0.1], "owner_column": ["owner"],
     "dp_noise": [1.0], "aggregation": ["median"], "augment": ["none"], "scheduler": ["exponential", "multistep"],
     "restarts": [(2.0,)],

@@ -1,0 +1,97 @@
+"""Say what to do with each worker's data, and why. This makes the table of workers.csv.
+
+The verdict (worker_harm.py) sees a worker as a whole. One with many wrong labels can still help, if it alone holds a
+class. So the advice also reads the label check.
+
+Legend: N workers, C classes.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import NamedTuple
+
+import numpy as np
+import pandas as pd
+import scipy.stats
+
+from decentralized.attribution.disputes import Dispute
+from decentralized.attribution.worker_harm import LEVEL, WorkerVerdict
+
+KEEP, CLEAN, DROP = "keep", "clean", "drop"
+CLEAR_EXCESS = 0.1  # of a worker's share of suspect labels over the others'
+USUAL_SUSPECTS = 0.02  # so that one suspect label in a tiny shard counts as chance
+MOSTLY_WRONG = 0.6  # share of suspect labels from which a harmful worker has too few right ones to keep
+MAIN_CLASSES = 3
+COLUMNS = (
+    "worker", "score", "low", "high", "is_harmful", "others_score", "relative_misfit", "samples", "suspect_share",
+    "main_classes", "advice", "reason",
+)  # fmt: skip
+
+
+class Profiles(NamedTuple):
+    """Hold what is known of the workers beside their scores. What is unknown is NaN, or empty."""
+
+    names: Sequence[str]
+    size_N: np.ndarray
+    suspects_N: np.ndarray
+    main_classes: Sequence[str]
+    class_names: Sequence[str]
+
+
+def name_main_classes(counts_C: np.ndarray, total_C: np.ndarray | None, names: Sequence[str]) -> str:
+    """Return the classes of which a worker holds the largest shares. Without the totals, its largest classes."""
+    share_C = counts_C if total_C is None else counts_C / np.maximum(total_C, 1)
+    largest = [c for c in np.argsort(-share_C, kind="stable")[:MAIN_CLASSES] if counts_C[c]]
+    return "; ".join(names[c] if total_C is None else f"{names[c]} ({100 * share_C[c]:.0f} %)" for c in largest)
+
+
+def tabulate_workers(profiles: Profiles, verdict: WorkerVerdict | None) -> pd.DataFrame:
+    """Return a row for each worker. Without a verdict, it has no scores and no advice."""
+    columns = {
+        "worker": profiles.names,
+        "samples": profiles.size_N,
+        "suspect_share": profiles.suspects_N / np.maximum(profiles.size_N, 1),
+        "main_classes": profiles.main_classes,
+    }
+    if verdict is not None:
+        columns |= dict(zip(COLUMNS[1:7], verdict[:6], strict=True))
+        advice = [advise(profiles, verdict, k) for k in range(len(profiles.names))]
+        columns["advice"], columns["reason"] = zip(*advice, strict=True)
+    return pd.DataFrame(columns, columns=COLUMNS)
+
+
+def advise(profiles: Profiles, verdict: WorkerVerdict, k: int) -> tuple[str, str]:
+    """Return the advice for a worker, and its reason."""
+    dispute = next((one for one in verdict.disputes if k in one.owners), None)
+    if dispute and dispute.is_minority:
+        return DROP, f"{describe_mistake(dispute, profiles.class_names)}, unlike most owners"
+    share = profiles.suspects_N[k] / max(profiles.size_N[k], 1)
+    is_harmful = verdict.is_harmful_N[k]
+    if has_many_suspects(profiles, verdict, k) and not (is_harmful and share >= MOSTLY_WRONG):
+        return CLEAN, f"{100 * share:.0f} % of its labels are suspect"
+    if is_harmful:
+        cause = "clearly negative" if verdict.high_N[k] < 0 else "negative with a poor fit"
+        return DROP, f"its score is {cause}, and clearly below the others'"
+    if any(k in (*one.owners, *one.opponents) for one in verdict.disputes if not one.is_minority):
+        return KEEP, "other owners contradict its labels; only trusted labels can decide"
+    reason = "its score is positive" if verdict.score_N[k] > 0 else "its score is too uncertain to show harm"
+    if verdict.high_N[k] < 0:
+        reason = "its score is not clearly below the others'"
+    return KEEP, reason if np.isfinite(share) else f"{reason}; its labels were not checked"
+
+
+def has_many_suspects(profiles: Profiles, verdict: WorkerVerdict, k: int) -> bool:
+    """Return whether a worker has clearly more suspect labels than the median of the others."""
+    share_N = profiles.suspects_N / np.maximum(profiles.size_N, 1)
+    others = np.delete(share_N, k)
+    if np.isnan(others).all():  # a real owner knows only how well their samples are fitted
+        return bool(share_N[k] >= CLEAR_EXCESS and verdict.misfit_N[k] > 1)
+    usual = float(np.median(others))
+    chance = scipy.stats.binom.sf(profiles.suspects_N[k] - 1, profiles.size_N[k], max(usual, USUAL_SUSPECTS))
+    return bool(share_N[k] >= usual + CLEAR_EXCESS and chance < (1 - LEVEL) / len(share_N))
+
+
+def describe_mistake(dispute: Dispute, class_names: Sequence[str]) -> str:
+    """Return what the owners of a dispute do."""
+    return f"labels class {class_names[dispute.other_label]} as {class_names[dispute.label]}"
