@@ -259,4 +259,6 @@ def use_winograd(model: nn.Module) -> nn.Module:
 
 def is_faster_here() -> bool:
     """Return whether the gain is measured on this kind of processor (docs/measurements/performance.md)."""
-    return torch.backends.cpu.get_cpu_capability() in ("AVX2", "AVX512") and torch.backends.mkl.is_available()
+    vectors = torch.backends.cpu.get_cpu_capability()
+    is_intel = "Intel" in torch.cpu.get_capabilities().get("cpu_name", "")  # with AVX-512 of AMD, it is a fifth slower
+    return torch.backends.mkl.is_available() and (vectors == "AVX2" or (vectors == "AVX512" and is_intel))

@@ -115,13 +115,17 @@ def test_it_does_not_act_where_it_would_be_slower_or_change_the_layout(calls):
 
 @pytest.mark.parametrize(("processor", "flags", "is_used"), [
     ("AVX2", "", True), ("AVX2", "--no-winograd", False), ("AVX2", "--dtype float64", False),
-    ("AVX2", "--no-channels_last", False), ("AVX512", "", True),
-    ("DEFAULT", "", False), ("DEFAULT", "--winograd", True),
+    ("AVX2", "--no-channels_last", False), ("AVX512 Intel Xeon", "", True),
+    ("AVX512 AMD EPYC", "", False), ("DEFAULT", "", False), ("DEFAULT", "--winograd", True),
 ])  # fmt: skip
 def test_the_processor_and_the_flags_decide(processor, flags, is_used):
-    with mock.patch("torch.backends.cpu.get_cpu_capability", return_value=processor):
-        with mock.patch("torch.backends.mkl.is_available", return_value=True):
-            assert make_job(*flags.split()).execution.winograd is is_used
+    vectors, _, name = processor.partition(" ")
+    with (
+        mock.patch("torch.backends.cpu.get_cpu_capability", return_value=vectors),
+        mock.patch("torch.cpu.get_capabilities", return_value={**torch.cpu.get_capabilities(), "cpu_name": name}),
+        mock.patch("torch.backends.mkl.is_available", return_value=True),
+    ):
+        assert make_job(*flags.split()).execution.winograd is is_used
 
 
 def test_an_older_run_goes_on_with_the_direct_convolution():

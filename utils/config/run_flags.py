@@ -145,7 +145,7 @@ class MachineFlags:
     )
     winograd: bool | None = flag(
         None, help="compute 3x3 convolutions by Winograd's method, which needs fewer multiplications. It acts on a "
-        "CPU, in float32 (default: on if the processor has AVX2 or AVX-512)", changes_results=False,
+        "CPU, in float32 (default: on if the processor has only AVX2, or Intel's AVX-512)", changes_results=False,
         when=CONVOLUTIONS,
     )
     batch_parts: int | None = flag(
