@@ -36,7 +36,7 @@ from decentralized.attribution.disputes import Dispute
 
 LEVEL = 0.95  # of all workers' intervals together, so that more workers do not mean more accusations
 SMALLEST_SHARE = 2 / 3  # of a class among the judging samples, relative to its share of all validation samples
-LARGEST_SCORE = {"error": 1.0, "loss": 10.0}  # that a classifier can have; guessing among 20,000 classes loses less
+LARGEST_SCORE = {"error": 10, "loss": 100}  # ten times what a classifier can lose; a short training overshoots that
 
 
 @dataclass(frozen=True)

@@ -77,6 +77,7 @@ MOST_REMOVED = 0.4  # at once: without the 40 % lowest-scored samples the loss w
 
 def introduce_stage1(stage1: Stage1) -> None:
     """Name the selection, unless that was done before the training, and say if the model only guesses."""
+    announce_variant(stage1.config, stage1.job)
     announce_selections(stage1.config, stage1.job)
     warn_of_guessing(stage1)
 
@@ -89,8 +90,7 @@ def warn_of_guessing(stage1: Stage1) -> None:
 
 def introduce_pruning(config: PruningConfig, job: Job) -> None:
     """Name the selection, and give the warnings that the flags determine. A command prints each of them only once."""
-    if config.prunes_by not in (None, *UNSCORED, RANDOM_SCORES) and not config.quiet:
-        say_once(describe_variant("pruning", config.recipe, list_pruning_deviations(config, job)))
+    announce_variant(config, job)
     announce_selections(config, job)
     warn_of_small_validation(config, job)
     is_measured = config.audit or config.smoothness  # which then decides
@@ -104,14 +104,17 @@ def introduce_pruning(config: PruningConfig, job: Job) -> None:
     advise_on_network(config, job, pruning)
 
 
-def list_pruning_deviations(config: PruningConfig, job: Job) -> dict[str, Any]:
-    """Return the settings by which a pruning differs from the published one."""
+def announce_variant(config: PruningConfig, job: Job) -> None:
+    """Say whether a pruning by scores is the published one."""
+    if config.prunes_by in (None, *UNSCORED, RANDOM_SCORES) or config.stage == 1 or config.quiet:
+        return
     settings = {
         "score_formula": "centred" if is_centred(config, str(config.prunes_by)) else "published",
         "objective": choose_objective(config, job),
         "selection": choose_selection(config, job, config.train_ratio, config.selection),
     }
-    return {name: value for name, value in settings.items() if value != PUBLISHED_PRUNING[name]}
+    deviations = {name: value for name, value in settings.items() if value != PUBLISHED_PRUNING[name]}
+    say_once(describe_variant("pruning", config.recipe, deviations))
 
 
 def advise_on_network(config: PruningConfig, job: Job, ranking_methods: set[str]) -> None:

@@ -55,7 +55,7 @@ class Setting(NamedTuple):
 
 
 MLP = "--model mlp --epochs 15"
-QUICK = "--model cnn_quick --epochs 5 --max_train 10000 --val_fraction 0.04"
+QUICK = "--model cnn_quick --epochs 5 --max_train 10000 --val_fraction 0.04 --amp"
 SETTINGS = {
     "digits": Setting(MLP, "--train_ratio 0.5", 60, 4, 4),
     "pairs": Setting(f"{MLP} --flip_labels 0.2 --flip_kind pairs", "--train_ratio 0.8 --selection top", 60, 4, 4),

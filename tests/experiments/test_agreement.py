@@ -107,7 +107,7 @@ def test_the_table_has_scipys_correlations_of_the_stored_scores(folder):
 
 @pytest.mark.slow
 def test_shuffled_scores_agree_by_chance(folder, tmp_path):
-    assert dl.open(folder).agreement.correlation.min() > 0.25
+    assert dl.open(folder).agreement.query("between != 'methods'").correlation.min() > 0.4
     copy, generator = shutil.copytree(folder, tmp_path / "copy"), np.random.default_rng(0)
     for path in sorted(copy.rglob("*.zarr")):
         stored = read_scores(path)
