@@ -1,7 +1,8 @@
 """Say what to do with each worker's data, and why. This makes the table of workers.csv.
 
 The verdict (worker_harm.py) sees a worker as a whole. One with many wrong labels can still help, if it alone holds a
-class. So the advice also reads the label check.
+class. So the advice also reads the label check. That check also doubts right labels, of a class that the model has
+learned badly. So a worker's suspect labels are compared with those of the others in the same classes.
 
 Legend: N workers, C classes.
 """
@@ -13,15 +14,15 @@ from typing import NamedTuple
 
 import numpy as np
 import pandas as pd
-import scipy.stats
 
 from decentralized.attribution.disputes import Dispute
-from decentralized.attribution.worker_harm import LEVEL, WorkerVerdict
+from decentralized.attribution.worker_harm import WorkerVerdict, find_judged_classes
 
 KEEP, CLEAN, DROP = "keep", "clean", "drop"
-CLEAR_EXCESS = 0.1  # of a worker's share of suspect labels over the others'
-USUAL_SUSPECTS = 0.02  # so that one suspect label in a tiny shard counts as chance
-MOSTLY_WRONG = 0.6  # share of suspect labels from which a harmful worker has too few right ones to keep
+CLEAR_EXCESS = 0.05  # of a worker's samples; clean workers reached 0.01, and those with 40 % wrong labels 0.14
+MANY_SUSPECTS = 0.1  # of a real owner's samples
+SIGNIFICANCE = 2.5  # standard errors of a count, so that a few labels of a tiny shard are chance
+MOSTLY_WRONG = 0.5  # share of suspect labels from which a harmful worker has too few right ones to keep
 MAIN_CLASSES = 3
 COLUMNS = (
     "worker", "score", "low", "high", "is_harmful", "others_score", "relative_misfit", "samples", "suspect_share",
@@ -37,6 +38,18 @@ class Profiles(NamedTuple):
     suspects_N: np.ndarray
     main_classes: Sequence[str]
     class_names: Sequence[str]
+    excess_N: np.ndarray  # see count_excess
+
+
+def count_excess(counts_NC: np.ndarray, suspects_NC: np.ndarray) -> np.ndarray:
+    """Return how many more suspect labels [N] each worker has than the others' rates would give it.
+
+    A class does not count if the others have too little of it."""
+    total_C = counts_NC.sum(0)
+    others_NC = total_C - counts_NC
+    expected_NC = counts_NC * (suspects_NC.sum(0) - suspects_NC) / np.maximum(others_NC, 1)
+    is_judged_NC = np.array([find_judged_classes(others_C, total_C) for others_C in others_NC])
+    return ((suspects_NC - expected_NC) * is_judged_NC).sum(1)
 
 
 def name_main_classes(counts_C: np.ndarray, total_C: np.ndarray | None, names: Sequence[str]) -> str:
@@ -82,14 +95,11 @@ def advise(profiles: Profiles, verdict: WorkerVerdict, k: int) -> tuple[str, str
 
 
 def has_many_suspects(profiles: Profiles, verdict: WorkerVerdict, k: int) -> bool:
-    """Return whether a worker has clearly more suspect labels than the median of the others."""
-    share_N = profiles.suspects_N / np.maximum(profiles.size_N, 1)
-    others = np.delete(share_N, k)
-    if np.isnan(others).all():  # a real owner knows only how well their samples are fitted
-        return bool(share_N[k] >= CLEAR_EXCESS and verdict.misfit_N[k] > 1)
-    usual = float(np.median(others))
-    chance = scipy.stats.binom.sf(profiles.suspects_N[k] - 1, profiles.size_N[k], max(usual, USUAL_SUSPECTS))
-    return bool(share_N[k] >= usual + CLEAR_EXCESS and chance < (1 - LEVEL) / len(share_N))
+    """Return whether a worker has clearly more suspect labels than the others."""
+    size, suspects, excess = profiles.size_N[k], profiles.suspects_N[k], profiles.excess_N[k]
+    if np.isnan(excess):  # a real owner knows only how well the others' samples are fitted
+        return bool(suspects >= MANY_SUSPECTS * size and verdict.misfit_N[k] > 1)
+    return bool(excess >= CLEAR_EXCESS * size and excess > SIGNIFICANCE * np.sqrt(suspects))
 
 
 def describe_mistake(dispute: Dispute, class_names: Sequence[str]) -> str:

@@ -1,8 +1,7 @@
-"""Which measure finds the workers that harm the others, how often does the verdict err, and which remedy is best?
+"""Which measure finds the workers that harm the others, and how often does the verdict err?
 
     python -m benchmarks.scores.harmful_workers --runs 2                      all measures against retraining
     python -m benchmarks.scores.harmful_workers --study verdict --first 20    rates of the verdict, on unused seeds
-    python -m benchmarks.scores.harmful_workers --study remedies --first 20   stage 2 without workers or samples
 
 With --cifar FOLDER (benchmarks/cifar_arrays.py), 4,000 images of CIFAR-10 replace the digits. Each run has its own
 seed, and eight workers. Every number is stored, so the same command continues.
@@ -23,20 +22,14 @@ from typing import Any
 import numpy as np
 
 from decentralized.benchmarks.cifar_arrays import register_images
-from decentralized.benchmarks.common import cell
 from decentralized.benchmarks.harness import POSITIVE, OwnOptions, Report, benchmark, option
 from decentralized.benchmarks.stored_results import load_result
 from decentralized.benchmarks.tables import Table
-from decentralized.pruning.jobs.dropped_workers import plan_without
-from decentralized.pruning.jobs.prune import run_stage2
-from decentralized.pruning.retraining import train_again
 from decentralized.scoring.stage1 import Stage1, open_stage1
 from decentralized.scoring.worker_audit import average_over_others, measure_removals
 from decentralized.scoring.worker_scores import judge_run
 from decentralized.utils.config.parser import parse
 from decentralized.utils.config.pruning_flags import PruningConfig
-from decentralized.utils.random import numpy_rng
-from decentralized.utils.registry import AUTO
 from decentralized.utils.statistics import spearman
 
 N = 8
@@ -54,11 +47,10 @@ METHODS = {  # with their formulas
     "delete": ("delete", None),
     "cascade": ("cascade", None),
 }
-REMEDIES = ("without_harmful", "without_planted", "without_random", "pruned_samples")
 
 
 class Options(OwnOptions):
-    study: str = option("measures", "what to measure", names=("measures", "verdict", "remedies"))
+    study: str = option("measures", "what to measure", names=("measures", "verdict"))
     cifar: str | None = option(None, "folder with cifar10.npz")
     first: int = option(0, "first run of each setting; the verdict was designed below 20, on CIFAR below 15")
     runs: int = option(1, "runs of each setting", POSITIVE)
@@ -122,30 +114,15 @@ def measure(trial: Trial, part: str) -> Any:
         final_ND = stage1.run.final()
         losses_n = stage1.run.sample_losses(final_ND.mean(0).expand_as(final_ND))
         return [-float(losses_n[shard].mean()) for shard in job.shards]
-    if part in METHODS:
-        method, formula = METHODS[part]
-        variant = dataclasses.replace(stage1, config=dataclasses.replace(stage1.config, score_formula=formula))
-        scores_n, _ = variant.scores(method)
-        return [float(scores_n[shard].sum()) for shard in job.shards]
-    return train_remedy(stage1, part)["test_accuracy"]
+    method, formula = METHODS[part]
+    variant = dataclasses.replace(stage1, config=dataclasses.replace(stage1.config, score_formula=formula))
+    scores_n, _ = variant.scores(method)
+    return [float(scores_n[shard].sum()) for shard in job.shards]
 
 
 def list_named(stage1: Stage1) -> list[int]:
     """Return the workers that the verdict names; none in a run that gets no verdict because it only guesses."""
     return [] if stage1.summary.get("is_guessing") else np.flatnonzero(judge_run(stage1).is_harmful_N).tolist()
-
-
-def train_remedy(stage1: Stage1, remedy: str) -> dict[str, Any]:
-    """Return the summary of a stage 2. As many workers are drawn at random as were planted."""
-    if remedy == "pruned_samples":
-        config = dataclasses.replace(stage1.config, train_ratio=AUTO)
-        return run_stage2(dataclasses.replace(stage1, config=config), "if", AUTO, reuse=True)[0]
-    planted = stage1.job.corruption.get("bad_workers", [])
-    drawn = numpy_rng(stage1.config.seed, "dropped workers").permutation(N)[: len(planted)].tolist()
-    choices = {"without_harmful": list_named(stage1), "without_planted": planted, "without_random": drawn}
-    if not (workers := sorted(choices.get(remedy, []))):
-        return stage1.summary
-    return train_again(stage1, plan_without(stage1, workers, "_".join(map(str, workers))))[0]
 
 
 @benchmark(Options, __doc__)
@@ -160,7 +137,7 @@ def main(options: Options) -> Report:
         for place, (mode, alpha, planting) in enumerate(settings)
         if alpha in options.alphas and planting in options.plantings
     ]
-    studies = {"measures": compare_measures, "verdict": count_verdicts, "remedies": compare_remedies}
+    studies = {"measures": compare_measures, "verdict": count_verdicts}
     with warnings.catch_warnings(action="ignore"):  # of scores that are unreliable for single samples
         yield studies[options.study](trials)
 
@@ -195,15 +172,6 @@ def count_verdicts(trials: Sequence[Trial]) -> Table:
         accused = count(bool(set(result["named"]) - set(result["planted"])) for result in results)
         rows.append([*setting, found, accused])
     return Table(["alpha", "planting", "planted workers named", "runs that name a clean worker"], rows)
-
-
-def compare_remedies(trials: Sequence[Trial]) -> Table:
-    """Return the test accuracy with all data, and the points that each remedy gains, with 95 % intervals over runs."""
-    rows = []
-    for setting, results in load_by_setting(trials, ("accuracy", *REMEDIES)).items():
-        gains = [cell([float(one[remedy] - one["accuracy"]) for one in results], 100, 1) for remedy in REMEDIES]
-        rows.append([*setting, len(results), f"{100 * np.mean([one['accuracy'] for one in results]):.1f}", *gains])
-    return Table(["alpha", "planting", "runs", "all data", *(name.replace("_", " ") for name in REMEDIES)], rows)
 
 
 def load_by_setting(trials: Sequence[Trial], parts: Sequence[str]) -> dict[tuple[float, str], list[dict[str, Any]]]:

@@ -52,7 +52,7 @@ def read_own_profile(job: TeamJob, pool: LinkedPool, check: SampleRecord | None)
     if check and check.has_check:
         suspects_N[me] = check.is_wrong_n.sum()
     main_classes[me] = name_main_classes(job.dataset.targets_n[job.train_ids].bincount().numpy(), None, names)
-    return Profiles(pool.names, job.whole_N.numpy(), suspects_N, main_classes, names)
+    return Profiles(pool.names, job.whole_N.numpy(), suspects_N, main_classes, names, np.full_like(suspects_N, np.nan))
 
 
 def publish_obstacle(names: Sequence[str], obstacle: str, run: RunFolder) -> str:

@@ -12,7 +12,7 @@ from typing import Any
 
 import numpy as np
 
-from decentralized.attribution.worker_advice import Profiles, name_main_classes, tabulate_workers
+from decentralized.attribution.worker_advice import Profiles, count_excess, name_main_classes, tabulate_workers
 from decentralized.attribution.worker_harm import WorkerVerdict
 from decentralized.labels.record_store import read_record
 from decentralized.pruning.choosing.stored_harm import has_fair_validation
@@ -44,13 +44,14 @@ def read_profiles(stage1: Stage1) -> Profiles:
     """Return what the shards and a stored label check say of the workers."""
     data, shards = stage1.job.dataset, [shard.numpy() for shard in stage1.job.shards]
     record = read_record(stage1)
-    suspects_N = np.array([record.is_wrong_n[shard].sum() if record.has_check else np.nan for shard in shards])
-    names, main_classes = [], [""] * len(shards)
-    if data.task.one_class:
-        names = list(data.task.names)
-        counts_NC = np.array([np.bincount(data.targets_n.numpy()[shard], minlength=len(names)) for shard in shards])
-        main_classes = [name_main_classes(counts_C, counts_NC.sum(0), names) for counts_C in counts_NC]
-    return Profiles(list_worker_names(stage1), np.array(list(map(len, shards))), suspects_N, main_classes, names)
+    names = list(data.task.names) if data.task.one_class else []
+    class_n = data.targets_n.numpy() if names else np.zeros(len(data.targets_n), int)
+    is_wrong_n = record.is_wrong_n if record.has_check else np.full(len(class_n), np.nan)
+    counts_NC = np.array([np.bincount(class_n[shard], minlength=len(names) or 1) for shard in shards])
+    suspects_NC = np.array([np.bincount(class_n[shard], is_wrong_n[shard], len(names) or 1) for shard in shards])
+    main_classes = [name_main_classes(counts_C, counts_NC.sum(0), names) if names else "" for counts_C in counts_NC]
+    excess_N = count_excess(counts_NC, suspects_NC)
+    return Profiles(list_worker_names(stage1), counts_NC.sum(1), suspects_NC.sum(1), main_classes, names, excess_N)
 
 
 def write_worker_table(stage1: Stage1) -> None:

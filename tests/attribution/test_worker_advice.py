@@ -5,7 +5,7 @@ import pytest
 import torch
 
 from decentralized.attribution.disputes import Dispute, find_disputes
-from decentralized.attribution.worker_advice import Profiles, name_main_classes, tabulate_workers
+from decentralized.attribution.worker_advice import Profiles, count_excess, name_main_classes, tabulate_workers
 from decentralized.attribution.worker_harm import WorkerSums, judge_workers
 from decentralized.storage.worker_sentences import describe_worker_verdict, spell_remedy
 from decentralized.utils.dirichlet import dirichlet_partition
@@ -46,12 +46,14 @@ def test_skew_close_classes_and_different_sites_are_no_dispute(data):
 def tabulate(scores, suspects, size=200):
     verdict = judge_workers([WorkerSums(score, 1e-4, 1.0) for score in scores], [size] * len(scores), G=100)
     names = list(map(str, range(len(scores))))
-    return tabulate_workers(Profiles(names, np.full(len(scores), size), np.array(suspects), names, []), verdict)
+    size_N, suspects_N = np.full(len(scores), size), np.array(suspects)
+    excess_N = count_excess(size_N[:, None], suspects_N[:, None])
+    return tabulate_workers(Profiles(names, size_N, suspects_N, names, [], excess_N), verdict)
 
 
 def test_the_advice_follows_the_harm_and_the_suspect_labels():
-    table = tabulate([0.2, 0.3, -0.5, 0.2, 0.2], [2, 80, 190, 0, 4])
-    assert table.advice.tolist() == ["keep", "clean", "drop", "keep", "keep"]
+    table = tabulate([0.2, 0.3, -0.5, 0.2, 0.2, 0.2, 0.2], [2, 80, 190, 0, 4, 0, 0])
+    assert table.advice.tolist() == ["keep", "clean", "drop", *["keep"] * 4]
     assert table.reason[1].startswith("40 % of its labels") and table.suspect_share[1] == 0.4
     assert (table.is_harmful == (table.high < table.others_score) & (table.high < 0)).all()
 
@@ -59,6 +61,14 @@ def test_the_advice_follows_the_harm_and_the_suspect_labels():
 def test_noise_everywhere_a_tiny_shard_and_a_missing_check_advise_no_cleaning():
     for suspects, size in ([60, 70, 55], 200), ([1, 0, 0], 4), ([np.nan] * 3, 200):
         assert set(tabulate([0.1] * 3, suspects, size).advice) == {"keep"}
+
+
+def test_suspect_labels_of_a_badly_learned_class_are_no_excess():
+    counts_NC = np.array([[300, 10, 10], [20, 200, 100], [20, 200, 100]])
+    of_its_own_class, of_a_shared_class = np.zeros((2, 3, 3))
+    of_its_own_class[0, 0], of_a_shared_class[:, 1] = 120, 0.3 * counts_NC[:, 1]
+    assert count_excess(counts_NC, of_its_own_class).max() <= 0
+    np.testing.assert_allclose(count_excess(counts_NC, of_a_shared_class), 0, atol=1e-9)
 
 
 def test_the_main_classes_are_those_of_which_a_worker_has_the_largest_shares():
