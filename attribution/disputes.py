@@ -4,6 +4,8 @@ Validation rows that are drawn from the owners' data cannot show this, since suc
 class means do, in the inputs of the last layer. However unequal the shards are, a class has the same mean everywhere.
 An owner that calls fives threes has a mean of "3" that lies on the way to the other owners' means of "5".
 
+Sites with different inputs differ in all their classes. So a dispute counts only if the owners agree on the other ones.
+
 Distances are in standard deviations within a class. A mean of few samples is noisy in every direction, so the expected
 noise is subtracted from all squared distances.
 
@@ -13,6 +15,7 @@ Legend: m training samples, B of a batch, F features, G groups (an owner's sampl
 from __future__ import annotations
 
 from collections.abc import Iterator
+from statistics import median
 from typing import NamedTuple
 
 import torch
@@ -21,7 +24,8 @@ from torch import Tensor
 FEWEST_SAMPLES = 5  # of a group
 SHRINKAGE = 0.1  # of the covariance, in mean variances; without it, rarely active features would decide
 SMALLEST_DISTANCE = 3.0  # between two classes; owners may well disagree about closer ones
-SMALLEST_SHARE = 0.2  # of the way to the other class
+SMALLEST_SHARE = 0.2  # of the way to the other class; twice that where no third class shows that the sites are alike
+LARGEST_SPREAD = 1.0  # of the owners' means of another class, squared
 SMALLEST_COSINE = 0.8  # to that way; a third class at the same distance gives 0.5
 SIGNIFICANCE = 5.0  # standard errors, since all pairs of groups are tried
 MINORITY = 2 / 3  # owners for each opponent, at most
@@ -51,13 +55,16 @@ def find_disputes(batches: Iterator[Tensor], owner_m: Tensor, label_m: Tensor) -
     """Return the mistakes that several owners share, those of minorities first. ``batches``: the features [B, F] of the
     samples in their order. A sample with the owner -1 does not count."""
     groups = measure_groups(batches, owner_m, label_m)
-    disputes = [
-        dispute
-        for label in groups.label_G.unique().tolist()
-        for is_reference_K in split_owners(groups, label)
-        for dispute in compare_owners(groups, label, is_reference_K)
-    ]
-    return sorted((one for one in disputes if len(one.owners) > 1), key=lambda one: not one.is_minority)
+    spreads = {label: measure_spread(groups, label) for label in groups.label_G.unique().tolist()}
+    share = SMALLEST_SHARE if len(spreads) > 2 else 2 * SMALLEST_SHARE
+    disputes = []
+    for label in spreads:
+        for is_reference_K in split_owners(groups, label):
+            for dispute in compare_owners(groups, label, is_reference_K, share):
+                others = [spread for other, spread in spreads.items() if other not in (label, dispute.other_label)]
+                if len(dispute.owners) > 1 and median(others or [0]) <= LARGEST_SPREAD:
+                    disputes.append(dispute)
+    return sorted(disputes, key=lambda dispute: not dispute.is_minority)
 
 
 def measure_groups(batches: Iterator[Tensor], owner_m: Tensor, label_m: Tensor) -> Groups:
@@ -82,6 +89,13 @@ def measure_groups(batches: Iterator[Tensor], owner_m: Tensor, label_m: Tensor) 
     return Groups(whitened_GF, owner_G, label_G, size_G[is_large_G].double(), float((variances_F / damped_F).sum()))
 
 
+def measure_spread(groups: Groups, label: int) -> float:
+    """Return the mean squared distance of the owners' means of a label from their common mean."""
+    means_KF, size_K = groups.means_GF[groups.label_G == label], groups.size_G[groups.label_G == label]
+    squares_K = (means_KF - size_K @ means_KF / size_K.sum()).square().sum(1)
+    return float((size_K @ squares_K - groups.noise * (len(size_K) - 1)) / size_K.sum())
+
+
 def split_owners(groups: Groups, label: int) -> list[Tensor]:
     """Return the two sides [K] of the direction in which the means of a label differ most; none for a single group."""
     means_KF, size_K = groups.means_GF[groups.label_G == label], groups.size_G[groups.label_G == label]
@@ -90,8 +104,8 @@ def split_owners(groups: Groups, label: int) -> list[Tensor]:
     return [is_above_K, ~is_above_K] if 0 < is_above_K.sum() < len(size_K) else []
 
 
-def compare_owners(groups: Groups, label: int, is_reference_K: Tensor) -> Iterator[Dispute]:
-    """Yield the owners whose mean of a label lies on the way from the reference to a mean of another label."""
+def compare_owners(groups: Groups, label: int, is_reference_K: Tensor, share: float) -> Iterator[Dispute]:
+    """Yield the owners whose mean of a label lies this share of the way from the reference to that of another label."""
     is_own_G = groups.label_G == label
     means_KF, owner_K, size_K = groups.means_GF[is_own_G], groups.owner_G[is_own_G], groups.size_G[is_own_G]
     size = size_K[is_reference_K].sum()
@@ -102,7 +116,7 @@ def compare_owners(groups: Groups, label: int, is_reference_K: Tensor) -> Iterat
     squared_way_G = ways_GF.square().sum(1) - groups.noise * (1 / size + 1 / groups.size_G)
     along_KG = (shifts_KF @ ways_GF.T - groups.noise / size) / squared_way_G.sqrt()
     is_on_way_KG = (
-        (along_KG >= SMALLEST_SHARE * squared_way_G.sqrt())
+        (along_KG >= share * squared_way_G.sqrt())
         & (along_KG.square() >= SMALLEST_COSINE**2 * squared_shift_K[:, None])
         & (along_KG >= SIGNIFICANCE * (1 / size + 1 / size_K).sqrt()[:, None])
     )

@@ -44,12 +44,19 @@ class Profiles(NamedTuple):
 def count_excess(counts_NC: np.ndarray, suspects_NC: np.ndarray) -> np.ndarray:
     """Return how many more suspect labels [N] each worker has than the others' rates would give it.
 
-    A class does not count if the others have too little of it."""
-    total_C = counts_NC.sum(0)
-    others_NC = total_C - counts_NC
-    expected_NC = counts_NC * (suspects_NC.sum(0) - suspects_NC) / np.maximum(others_NC, 1)
-    is_judged_NC = np.array([find_judged_classes(others_C, total_C) for others_C in others_NC])
-    return ((suspects_NC - expected_NC) * is_judged_NC).sum(1)
+    A worker with a clear excess would hide a second one, so it does not count among the others."""
+    excess_N = compare_with_others(counts_NC, suspects_NC, np.ones(len(counts_NC), bool))
+    return compare_with_others(counts_NC, suspects_NC, ~(excess_N >= CLEAR_EXCESS * counts_NC.sum(1)))
+
+
+def compare_with_others(counts_NC: np.ndarray, sums_NC: np.ndarray, is_usual_N: np.ndarray) -> np.ndarray:
+    """Return each worker's sum [N], minus what its samples would have at the other usual workers. A class does not
+    count if these have too little of it."""
+    others_NC = is_usual_N @ counts_NC - is_usual_N[:, None] * counts_NC
+    other_sums_NC = is_usual_N @ sums_NC - is_usual_N[:, None] * sums_NC
+    expected_NC = counts_NC * other_sums_NC / np.maximum(others_NC, 1)
+    is_judged_NC = np.array(list(map(find_judged_classes, others_NC, others_NC + counts_NC)))
+    return ((sums_NC - expected_NC) * is_judged_NC).sum(1)
 
 
 def name_main_classes(counts_C: np.ndarray, total_C: np.ndarray | None, names: Sequence[str]) -> str:

@@ -292,7 +292,9 @@ def describe_scores(stage1: Stage1, methods: Sequence[str]) -> dict[str, dict[st
     """Return where the scores of each method lie, and how long they took."""
     entries = {}
     for method in methods:
-        if stored := find_stored_scores(stage1, list_score_settings(stage1, method)):  # none under --val_folds
+        if stage1.config.val_folds > 1:  # which has stored only the scores by each fold
+            stage1.scores(method)
+        if stored := find_stored_scores(stage1, list_score_settings(stage1, method)):
             path = stored[1].relative_to(stage1.folder).as_posix()
             entries[name_with_options(stage1.config, method)] = {"path": path, "seconds": read_seconds(stored[1])}
     return entries

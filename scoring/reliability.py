@@ -59,6 +59,7 @@ from decentralized.storage.sentences import describe_guessing
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.core.validation_set import advise_more_validation
 from decentralized.training.measuring.guessing import is_guessing
+from decentralized.training.run_start import list_deviations
 from decentralized.utils.config.network_kinds import is_fine_tuning
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.config.recipes import PUBLISHED_PRUNING, describe_variant
@@ -77,6 +78,8 @@ MOST_REMOVED = 0.4  # at once: without the 40 % lowest-scored samples the loss w
 
 def introduce_stage1(stage1: Stage1) -> None:
     """Name the selection, unless that was done before the training, and say if the model only guesses."""
+    if not stage1.config.quiet:
+        say_once(describe_variant("training", stage1.config.recipe, list_deviations(stage1.job)))
     announce_variant(stage1.config, stage1.job)
     announce_selections(stage1.config, stage1.job)
     warn_of_guessing(stage1)

@@ -10,7 +10,7 @@ from decentralized.storage.sentences import shorten_name
 from decentralized.utils.wording import count_noun, inflect_noun, spell_list
 
 GUESSING = "the model is no better than guessing"  # an obstacle to the verdict
-IMPOSSIBLE = "the scores are impossibly large, so the model is broken"
+IMPOSSIBLE = "the scores are impossibly large, as after too few epochs or after an attack"
 ONLY_DATA = "scores judge data and not messages"
 MOST_NAMED = 10
 FEWEST_RANKED = 3  # the rank correlation of two workers is always 1 or -1
@@ -73,14 +73,11 @@ def list_advised(record: Mapping[str, Any], advice: str) -> list[int]:
     return [k for k, word in enumerate(record.get("advice") or ()) if word == advice]
 
 
-def spell_remedy(record: Mapping[str, Any], run: str) -> str:
-    """Return the command that follows the advice, if that asks for any change. ``run``: its folder, as it is typed.
-
-    Cleaning also removes the harmful samples of a worker that could be dropped."""
-    flags = "--pruning_algorithm if --train_ratio auto" if list_advised(record, "clean") else ""
-    if not flags and list_advised(record, "drop"):
-        flags = "--drop_workers harmful"
-    return f"python main_pruned.py --stage1_dir {run} {flags}" if flags else ""
+def name_dropped(record: Mapping[str, Any]) -> tuple[str, ...]:
+    """Return the value of --drop_workers that follows the advice."""
+    dropped = list_advised(record, "drop")
+    is_verdict = dropped and dropped == list(record["harmful"])
+    return ("harmful",) if is_verdict else tuple(record["workers"][k] for k in dropped)
 
 
 def summarize_worker_verdicts(records: Sequence[Mapping[str, Any]]) -> str:

@@ -34,6 +34,7 @@ COLUMNS = [
 ]  # fmt: skip
 PANELS = {"correlation": "scores", "magnitude_correlation": "their magnitudes", "overlap": "kept samples"}
 CLEAR_LOSS = 0.05  # of the rank correlation; two settings that lose less count as alike
+LOWEST_CEILING = 0.2  # below it, the scores are noise
 MOST_ROWS = 40  # of the figure
 SAME_SPLIT = "each seed has its own split and shards: --split_seed 0 fixes them"
 
@@ -59,7 +60,10 @@ def describe_agreement(table: pd.DataFrame) -> list[str]:
         means = seeds.groupby("method", sort=False).correlation.mean()
         figures = ", ".join(f"{spell_method(str(method))} {mean:.2f}" for method, mean in means.items())
         line = f"rank correlation of the scores between seeds: {figures}"
+    elif both.ceiling.max() < LOWEST_CEILING:
+        line = f"the scores correlate at most {both.ceiling.max():.2f} between seeds: too little to compare settings"
     else:
+        both = both[both.ceiling >= LOWEST_CEILING]
         row = both.loc[(both.ceiling - both.correlation).idxmax()]
         how = "by more" if row.ceiling - row.correlation >= CLEAR_LOSS else "no more"
         line = (

@@ -23,10 +23,9 @@ def tabulate_costs(settings: Sequence[Setting]) -> list[Table]:
     """Return a table with a row for each training, or none if the record is older than its costs."""
     rows = []
     for setting in settings:
-        for name, entry in setting.entries.items():
-            if costs := entry.costs:
-                cells = [format_cost(kind, costs[kind]) if kind in costs else Cell("–") for kind in COSTS]
-                rows.append([Cell(setting.name), Cell(name), *cells])
+        for name, costs in setting.list_costs().items():
+            cells = [format_cost(kind, costs[kind]) if kind in costs else Cell("–") for kind in COSTS]
+            rows.append([Cell(setting.name), Cell(name), *cells])
     head = ["setting", "training", "rounds", "MB sent", "seconds of training", "seconds of scoring"]
     return [Table("The cost of each training, as a mean over the seeds", head, rows)] if rows else []
 

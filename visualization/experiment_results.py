@@ -34,7 +34,8 @@ from decentralized.visualization.reading.varied_settings import (
 ALL, RANDOM = "all samples", "random"
 STAGE1 = "stage 1"  # if its network is not that of the other trainings
 TRAINING_COSTS = ("rounds", "bytes", "seconds")
-COSTS = (*TRAINING_COSTS, "scoring seconds")
+SCORING_COST = "scoring seconds"
+COSTS = (*TRAINING_COSTS, SCORING_COST)
 
 
 @dataclass
@@ -126,12 +127,18 @@ class Setting:
     seeds_S: list[int]
     has_picked_checks: bool = False
     first_stages: list[Path] = field(default_factory=list)
+    scoring_seconds: dict[str, float] = field(default_factory=dict)  # of the methods that have pruned nothing
     training: dict[str, Any] = field(default_factory=dict)  # of stage 1: what else than flags differs between rows
 
     @property
     def seeds(self) -> int:
         """Return how many seeds have finished."""
         return len(self.seeds_S)
+
+    def list_costs(self) -> dict[str, dict[str, float]]:
+        """Return the mean costs of each training, and of each method that has only scored."""
+        costs = {name: entry.costs for name, entry in self.entries.items() if entry.costs}
+        return costs | {name: {SCORING_COST: seconds} for name, seconds in self.scoring_seconds.items()}
 
     def list_selections(self) -> list[str]:
         """Return the selections by which scores have pruned, or one empty name."""
@@ -222,7 +229,18 @@ def read_setting(folder: Path, runs: Sequence[ExperimentRun], share: Share) -> S
     metric = Metric(**runs[0]["metric"])
     name = phrase_flags(flags)
     first_stages = [folder / run["folder"] / run["stages"][0]["folder"] for run in runs]
-    return Setting(name, flags, share, metric, entries, has_guessed, seeds_S, has_picked_checks, first_stages)
+    seconds = time_scores(runs) if len(entries) == 1 else {}
+    return Setting(name, flags, share, metric, entries, has_guessed, seeds_S, has_picked_checks, first_stages, seconds)
+
+
+def time_scores(runs: Sequence[ExperimentRun]) -> dict[str, float]:
+    """Return the mean seconds of each method's scores."""
+    seconds: dict[str, list[float]] = {}
+    for run in runs:
+        for method, scores in (run.get("scores") or {}).items():
+            if scores["seconds"] is not None:
+                seconds.setdefault(pruning_sentences.spell_method(method), []).append(scores["seconds"])
+    return {name: statistics.fmean(values) for name, values in seconds.items()}
 
 
 def list_costs(run: ExperimentRun, stage: ExperimentStage) -> dict[str, float]:
@@ -230,7 +248,7 @@ def list_costs(run: ExperimentRun, stage: ExperimentStage) -> dict[str, float]:
     costs = dict(stage.get("costs") or {})
     scores = (run.get("scores") or {}).get(stage.get("method") or "")
     if scores and scores["seconds"] is not None:
-        costs["scoring seconds"] = scores["seconds"]
+        costs[SCORING_COST] = scores["seconds"]
     return costs
 
 

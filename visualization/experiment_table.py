@@ -364,8 +364,8 @@ def write_csv(path: Path, settings: Sequence[Setting]) -> None:
                 row[f"{name} formula"] = pruning_sentences.spell_formula(entry.is_centred)
             if entry.p_value is not None:
                 row[f"{name} Holm p"] = entry.p_value
-        for name, entry in setting.entries.items():
-            row |= {f"{name} {kind}": value for kind, value in entry.costs.items()}
+        for name, costs in setting.list_costs().items():
+            row |= {f"{name} {kind}": value for kind, value in costs.items()}
         rows.append(row)
     head = list(dict.fromkeys(name for row in rows for name in row))
     write_table(path, [head, *([row.get(name, "") for name in head] for row in rows)])

@@ -18,7 +18,7 @@ from typing import Any
 
 import numpy as np
 
-from decentralized.attribution.worker_advice import CLEAN, DROP, KEEP, count_excess, tabulate_workers
+from decentralized.attribution.worker_advice import CLEAN, DROP, KEEP, compare_with_others, tabulate_workers
 from decentralized.benchmarks.cifar_arrays import register_images
 from decentralized.benchmarks.harness import POSITIVE, OwnOptions, Report, benchmark, option
 from decentralized.benchmarks.stored_results import load_result
@@ -102,7 +102,7 @@ def measure_excess_loss(stage1: Stage1) -> np.ndarray:
     C, shards = data.task.num_outputs, stage1.job.shards
     counts_NC = np.array([np.bincount(data.targets_n[shard], minlength=C) for shard in shards])
     losses_NC = np.array([np.bincount(data.targets_n[shard], losses_n[shard], C) for shard in shards])
-    return count_excess(counts_NC, losses_NC) / counts_NC.sum(1)
+    return compare_with_others(counts_NC, losses_NC, np.ones(N, bool)) / counts_NC.sum(1)
 
 
 if __name__ == "__main__":

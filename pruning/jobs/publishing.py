@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
+from decentralized.attribution.worker_advice import CLEAN
 from decentralized.labels.sample_record import SampleRecord
 from decentralized.pruning.jobs.inspections import has_advice
 from decentralized.pruning.jobs.prune import write_node_view
@@ -27,9 +29,8 @@ from decentralized.storage.pruning_sentences import (
 from decentralized.storage.run_result import Metric, Result
 from decentralized.storage.score_files import name_with_formula
 from decentralized.storage.sentences import announce_drawing, compare_forecasts, describe_old_report
-from decentralized.storage.worker_sentences import describe_worker_verdict, spell_remedy
-from decentralized.utils.config.pruning_flags import HARMFUL
-from decentralized.utils.process.shell_words import quote_word
+from decentralized.storage.worker_sentences import describe_worker_verdict, list_advised, name_dropped
+from decentralized.utils.process.shell_words import join_words, quote_word
 from decentralized.utils.registry import AUTO, OF_USERS, call_extra
 
 
@@ -75,16 +76,27 @@ def print_comparison(stage1: FinishedRun, comparison: dict[str, Any]) -> None:
 
 def print_worker_verdict(stage1: FinishedRun) -> None:
     """Print which workers harm the others, and the command for the advice unless this one has followed it."""
-    folder, config = RunFolder(stage1.folder), stage1.config
+    folder = RunFolder(stage1.folder)
     record = folder.read_worker_verdict()
     if record is None or len(record["workers"]) == 1:
         return
     line = describe_worker_verdict(record)
     if not record["obstacle"]:
         line += f": {find_latest(folder.worker_table_path)}"
-    remedy = spell_remedy(record, quote_word(folder.path))
-    is_followed = config.drop_workers if remedy.endswith(HARMFUL) else config.train_ratio == AUTO
-    print(f"{line}; to follow its advice: {remedy}" if remedy and not is_followed else line)
+    commands = spell_remedies(record, stage1)
+    print(f"{line}; to follow its advice: {commands[0]}" if commands else line)
+    if len(commands) > 1:  # a stage 2 without a worker cannot be pruned again
+        print(f"to clean all workers instead: {commands[1]}")
+
+
+def spell_remedies(record: Mapping[str, Any], stage1: FinishedRun) -> list[str]:
+    """Return the commands that drop and that clean workers as advised, unless this command has done so."""
+    remedies = []
+    if (dropped := name_dropped(record)) and dropped != stage1.config.drop_workers:
+        remedies.append(["--drop_workers", *dropped])
+    if list_advised(record, CLEAN) and stage1.config.train_ratio != AUTO:
+        remedies.append(["--pruning_algorithm", "if", "--train_ratio", AUTO])
+    return [f"python main_pruned.py --stage1_dir {quote_word(stage1.folder)} {join_words(flags)}" for flags in remedies]
 
 
 def describe_new_model(stage1: FinishedRun, comparison: dict[str, Any]) -> str:

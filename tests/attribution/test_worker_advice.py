@@ -7,7 +7,7 @@ import torch
 from decentralized.attribution.disputes import Dispute, find_disputes
 from decentralized.attribution.worker_advice import Profiles, count_excess, name_main_classes, tabulate_workers
 from decentralized.attribution.worker_harm import WorkerSums, judge_workers
-from decentralized.storage.worker_sentences import describe_worker_verdict, spell_remedy
+from decentralized.storage.worker_sentences import describe_worker_verdict, name_dropped
 from decentralized.utils.dirichlet import dirichlet_partition
 
 
@@ -43,6 +43,13 @@ def test_skew_close_classes_and_different_sites_are_no_dispute(data):
     assert not any(dispute({}, 0, seed=seed, **data) for seed in range(10))
 
 
+def test_sites_that_differ_in_all_of_their_ordered_classes_are_no_dispute():
+    owner_m, label_m = torch.arange(1600) % 8, torch.arange(1600) // 400
+    features_mF = torch.randn(1600, 8, generator=torch.Generator().manual_seed(0))
+    features_mF[:, 0] += 5 * label_m + 3 * (owner_m < 3)
+    assert not find_disputes(iter([features_mF]), owner_m, label_m)
+
+
 def tabulate(scores, suspects, size=200):
     verdict = judge_workers([WorkerSums(score, 1e-4, 1.0) for score in scores], [size] * len(scores), G=100)
     names = list(map(str, range(len(scores))))
@@ -56,6 +63,10 @@ def test_the_advice_follows_the_harm_and_the_suspect_labels():
     assert table.advice.tolist() == ["keep", "clean", "drop", *["keep"] * 4]
     assert table.reason[1].startswith("40 % of its labels") and table.suspect_share[1] == 0.4
     assert (table.is_harmful == (table.high < table.others_score) & (table.high < 0)).all()
+
+
+def test_a_worse_worker_hides_no_other():
+    assert tabulate([0.1] * 4, [0, 50, 190, 4]).advice.tolist() == ["keep", "clean", "clean", "keep"]
 
 
 def test_noise_everywhere_a_tiny_shard_and_a_missing_check_advise_no_cleaning():
@@ -82,6 +93,7 @@ def test_the_line_gives_no_all_clear_beside_a_dispute_or_suspect_labels():
     tie = {"owners": [0, 1], "label": "cat", "opponents": [2, 3], "other_label": "dog", "is_minority": False}
     line = describe_worker_verdict(record | {"disputes": [tie, tie | {"owners": [2, 3], "opponents": [0, 1]}]})
     assert line.startswith("workers a and b give the label cat to what is class dog at workers c and d;")
-    assert line.count("trusted labels") == 1 and not spell_remedy(record, "run")
+    assert line.count("trusted labels") == 1 and not name_dropped(record)
     unclean = record | {"advice": ["keep", "clean", "keep", "keep"]}
-    assert "suspect at worker b" in describe_worker_verdict(unclean) and "auto" in spell_remedy(unclean, "run")
+    assert "suspect at worker b" in describe_worker_verdict(unclean)
+    assert name_dropped(unclean | {"harmful": [1, 2], "advice": ["keep", "clean", "drop", "keep"]}) == ("c",)

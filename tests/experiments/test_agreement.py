@@ -147,3 +147,13 @@ def test_one_line_holds_the_settings_against_the_seeds(across, is_same_split):
     [line] = describe_agreement(table.assign(method="if", other_method="if", is_same_split=is_same_split))
     assert ("differ by more" in line) == (across < 0.4) and f"0.50 between seeds, and {across:.2f}" in line
     assert ("--split_seed" in line) != is_same_split
+    noise = table.assign(method="if", other_method="if", is_same_split=True, correlation=table.correlation / 10)
+    assert "too little to compare" in describe_agreement(noise)[0]
+
+
+@pytest.mark.slow
+def test_an_experiment_that_only_scores_has_their_agreement_and_their_seconds(tmp_path, capsys):
+    folder = prune(tmp_path, *"--stage 1 --methods if dice --mode ring all --threads 1".split())
+    assert "add --seeds 3 --split_seed 0" in capsys.readouterr().out
+    assert dl.open(folder).agreement.between.tolist() == ["settings", "settings", "methods", "methods"]
+    assert (pd.read_csv(folder / "table.csv")["DICE scoring seconds"] > 0).all()

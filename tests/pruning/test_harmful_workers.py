@@ -1,5 +1,6 @@
 """The verdict on workers, its truth, and the stage 2 without them."""
 
+import re
 import shlex
 from types import SimpleNamespace
 from unittest.mock import Mock
@@ -160,6 +161,17 @@ def test_the_printed_command_cleans_a_worker_with_many_wrong_labels(tmp_path, ca
     command = capsys.readouterr().out.partition("to follow its advice: python main_pruned.py")[2].partition("\n")[0]
     assert main_pruned.main([*shlex.split(command), "--no-plots", "--no-control"]) == 0
     assert "to follow its advice" not in capsys.readouterr().out
+    before, after = (read_partition(folder / stage)[1] for stage in ("stage1", "stage2_if_auto"))
+    assert 0.4 < len(after) / len(before) < 0.7
+
+
+@pytest.mark.slow
+def test_the_printed_commands_drop_one_worker_or_clean_all(tmp_path, capsys):
+    flags = "--max_train 1200 --num_workers 6 --worker_flips 0 0.4 0 0 1 0".split()
+    folder = prune(tmp_path, *TRAINED, *flags)
+    for flags in re.findall("(?:advice|instead): python main_pruned.py (.*)", capsys.readouterr().out):
+        assert main_pruned.main([*shlex.split(flags), "--no-plots", "--no-control"]) == 0
+    assert not len(read_partition(folder / "stage2_without_harmful")[4])
     before, after = (read_partition(folder / stage)[1] for stage in ("stage1", "stage2_if_auto"))
     assert 0.4 < len(after) / len(before) < 0.7
 
