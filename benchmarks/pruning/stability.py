@@ -48,25 +48,22 @@ class Setting(NamedTuple):
     """Describe the trainings. ``groups`` are retrained with so many other seeds, and ``pruned`` seeds of each mean."""
 
     flags: str
-    pruning: str
     groups: int
     repeats: int
     pruned: int
 
 
-MLP = "--model mlp --epochs 15"
 QUICK = "--model cnn_quick --epochs 5 --max_train 10000 --val_fraction 0.04 --amp"
 SETTINGS = {
-    "digits": Setting(MLP, "--train_ratio 0.5", 60, 4, 4),
-    "pairs": Setting(f"{MLP} --flip_labels 0.2 --flip_kind pairs", "--train_ratio 0.8 --selection top", 60, 4, 4),
-    "cifar10": Setting(QUICK, "--train_ratio 0.5", 30, 1, 1),
+    "digits": Setting("--model mlp --epochs 15", 60, 4, 4),
+    "cifar10": Setting(QUICK, 30, 1, 1),
 }
 REMOVALS = ("mlp_smooth --epochs 15", "mlp_smooth --epochs 3", "cnn_smooth --epochs 10")
 
 
 class Options(OwnOptions):
     data: str = option("", "folder with cifar10.npz")
-    settings: tuple[str, ...] = option(("digits", "pairs"), "what to measure", names=SETTINGS, nargs="*")
+    settings: tuple[str, ...] = option(("digits",), "what to measure", names=SETTINGS, nargs="*")
     removals: bool = option(False, "also compare the removals of --audit with those of --drop_samples")
     results_dir: str = option("results/benchmarks/stability", "where the trainings and the results are stored")
 
@@ -106,7 +103,7 @@ def main(options: Options) -> Report:
     for name in options.settings:
         setting = SETTINGS[name]
         with offer_data(options, name) as data_flags:
-            study = Study(Path(options.results_dir, name), f"{setting.flags} {setting.pruning}", data_flags)
+            study = Study(Path(options.results_dir, name), f"{setting.flags} --train_ratio 0.5", data_flags)
             yield from tabulate_causes(study, name)
             yield from tabulate_gains(study, setting)
     if options.removals:
@@ -154,7 +151,7 @@ def tabulate_gains(study: Study, setting: Setting) -> Report:
         for k, ids_g in enumerate(groups_Mg):
             losses_M[k] += load_result(study.folder, f"loss-{repeat}-{k}", partial(measure_without, other, ids_g))
 
-    yield Table([setting.pruning, "LDS of one", "of the mean", "accuracy by one", "by the mean"])
+    yield Table(["half kept", "LDS of one", "of the mean", "accuracy by one", "by the mean"])
     for method in METHODS:
         singles = {seed: study.score(method, seed) for seeds in SEEDS for seed in seeds}
         means = {seed: study.average(method, seeds) for seeds in SEEDS for seed in seeds}
