@@ -65,7 +65,7 @@ class Side:
 class Comparison(NamedTuple):
     """Say which pairs of scores make a row of the table."""
 
-    between: str
+    between: Between
     method: str
     setting: str
     other_method: str
@@ -91,7 +91,7 @@ def tabulate_agreement(folder: Path, experiment: Experiment) -> pd.DataFrame:
     return pd.DataFrame(rows, columns=COLUMNS)
 
 
-def list_pairs(folder: Path, runs: Sequence[ExperimentRun]) -> Iterator[tuple[str, Side, Side]]:
+def list_pairs(folder: Path, runs: Sequence[ExperimentRun]) -> Iterator[tuple[Between, Side, Side]]:
     """Yield what each pair differs in, and its two sides."""
     settings: dict[tuple[tuple[str, str], ...], list[ExperimentRun]] = defaultdict(list)
     for run in runs:
@@ -119,7 +119,7 @@ def compare_prunings(reader: Reader, sides: Sequence[tuple[Side, Side]]) -> list
     """Return how far the kept samples agree, for each share and selection."""
     rows: dict[tuple[Share, str], list[dict[str, float]]] = defaultdict(list)
     for first, second in sides:
-        for share in dict.fromkeys(filter(None, map(get_share, first.run["stages"]))):
+        for share in dict.fromkeys(share for stage in first.run["stages"] if (share := get_share(stage))):
             for pruning, other in zip(first.list_prunings(share), second.list_prunings(share), strict=False):
                 selection = ", ".join(dict.fromkeys(str(stage["selection"]) for stage in (pruning, other)))
                 rows[share, selection].append(compare_pruning(reader, (first, pruning), (second, other)))

@@ -86,7 +86,7 @@ def describe_training(run_dir: Path) -> dict[str, Any]:
 
 def describe_stage(name: str, summary: dict[str, Any], run_dir: Path, share: float | None = None) -> dict[str, Any]:
     """Return the entry of a training. It holds the result, so that the table outlasts the folder."""
-    entry = {"name": name, "share": share, "folder": run_dir.name, "value": Result.of(summary).value}
+    entry: dict[str, Any] = {"name": name, "share": share, "folder": run_dir.name, "value": Result.of(summary).value}
     entry["costs"] = {kind: summary[kind] for kind in TRAINING_COSTS if summary.get(kind) is not None}
     if len(flipped := RunFolder(run_dir).read_corruption()["flipped"]):
         entry["flipped"] = int(np.isin(flipped, np.concatenate(read_partition(run_dir))).sum())

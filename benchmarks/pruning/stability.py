@@ -12,7 +12,6 @@ from __future__ import annotations
 
 import contextlib
 import itertools
-from collections.abc import Iterator
 from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
@@ -21,6 +20,7 @@ from typing import NamedTuple
 
 import numpy as np
 import torch
+from numpy.typing import ArrayLike
 from scipy.stats import spearmanr
 from torch import Tensor
 
@@ -110,14 +110,12 @@ def main(options: Options) -> Report:
         yield from tabulate_removals(Path(options.results_dir))
 
 
-@contextlib.contextmanager
-def offer_data(options: Options, name: str) -> Iterator[list[str]]:
-    """Yield the flags that read the data of a setting."""
-    with offer_data_set(options.data, name) if name == "cifar10" else contextlib.nullcontext([]) as flags:
-        yield flags
+def offer_data(options: Options, name: str) -> contextlib.AbstractContextManager[list[str]]:
+    """Return the context with the flags that read the data of a setting."""
+    return offer_data_set(options.data, name) if name == "cifar10" else contextlib.nullcontext([])
 
 
-def correlate(first: np.ndarray, second: np.ndarray) -> float:
+def correlate(first: ArrayLike, second: ArrayLike) -> float:
     """Return the rank correlation where both are known."""
     return float(spearmanr(first, second, nan_policy="omit").statistic)
 

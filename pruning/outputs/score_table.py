@@ -30,7 +30,9 @@ from decentralized.storage.pruning_sentences import get_selection, has_fallen_ba
 from decentralized.storage.run_files import read_json, read_partition
 from decentralized.storage.score_files import is_outdated, read_scores, strip_digest
 from decentralized.training.storage.listed_copies import name_labels
+from decentralized.utils.args import Config
 from decentralized.utils.errors import UsageError
+from decentralized.utils.registry import RANDOM_SCORES
 from decentralized.visualization.reading.sample_scores import owners_of
 from decentralized.visualization.spreadsheet import encode_table
 
@@ -126,11 +128,12 @@ def skip_damaged() -> Iterator[None]:
 
 def join_score_tables(folder: Path, runs: Sequence[tuple[Path, Mapping[str, Any]]]) -> Path:
     """Write the tables of several runs as one, and return its path. Each run comes with its setting and its seed."""
+    means = average_repeats([run for run, _ in runs])
 
     def read_rows(run: Path, settings: Mapping[str, Any]) -> Iterator[dict[str, Any]]:
         with find_latest(RunFolder(run).score_table_path).open(encoding="utf-8-sig", newline="") as file:
             for row in csv.DictReader(file):
-                yield {**settings, **row}
+                yield {**settings, **row, **means.get(run, {}).get(row["id"], {})}
 
     def list_rows() -> Iterator[Sequence[Any]]:
         names = [name for run, settings in runs for name in next(read_rows(run, settings))]
@@ -141,3 +144,27 @@ def join_score_tables(folder: Path, runs: Sequence[tuple[Path, Mapping[str, Any]
                 yield [row.get(name, "") for name in head]
 
     return write_sparing_edits(RunFolder(folder).score_table_path, encode_table(list_rows()))
+
+
+def average_repeats(runs: Sequence[Path]) -> dict[Path, dict[str, dict[str, object]]]:
+    """Return for each run the columns ``mean_score_*`` by id, if other seeds have trained on its ``--split_seed``."""
+    repeats: dict[str, list[Path]] = {}
+    for run in runs:
+        stage1 = RunFolder(run).stage1
+        config = stage1.read_setup()["config"] if stage1.has_run else {}
+        if config.get("split_seed") is not None:
+            settings = [config.get(name) for name in Config().changing_results() if name != "seed"]
+            repeats.setdefault(repr(settings), []).append(run)
+    means: dict[Path, dict[str, dict[str, object]]] = {}
+    for group in repeats.values():
+        if len(group) > 1:
+            scores = pd.concat(map(read_score_columns, group), join="inner").groupby("id").mean().add_prefix("mean_")
+            means |= dict.fromkeys(group, scores.astype(object).where(scores.notna(), "").to_dict("index"))
+    return means
+
+
+def read_score_columns(run: Path) -> pd.DataFrame:
+    """Return the scores in a run's table by id, without the random ones."""
+    path = find_latest(RunFolder(run).score_table_path)
+    table = pd.read_csv(path, dtype=str, usecols=lambda name: name == "id" or name.startswith("score_"), index_col="id")
+    return table.drop(columns=f"score_{RANDOM_SCORES}", errors="ignore").astype(float)

@@ -106,6 +106,13 @@ def test_the_table_has_scipys_correlations_of_the_stored_scores(folder):
 
 
 @pytest.mark.slow
+def test_seeds_with_one_split_get_their_mean_score(folder):
+    scores = pd.read_csv(folder / "scores.csv")
+    assert set(scores.filter(like="mean_")) == {"mean_score_if", "mean_score_dice"}
+    np.testing.assert_allclose(scores.mean_score_if, scores.groupby(["mode", "id"]).score_if.transform("mean"))
+
+
+@pytest.mark.slow
 def test_shuffled_scores_agree_by_chance(folder, tmp_path):
     assert dl.open(folder).agreement.query("between != 'methods'").correlation.min() > 0.4
     copy, generator = shutil.copytree(folder, tmp_path / "copy"), np.random.default_rng(0)
