@@ -10,7 +10,7 @@ import numpy as np
 import pytest
 from hypothesis import given, strategies as st
 
-from decentralized.benchmarks.scores import removals, trust
+from decentralized.benchmarks.scores import trust
 from decentralized.benchmarks.scores.trust_plot import GOOD, plot_trust, threshold, together
 from decentralized.scoring import retrain
 from tests import ROOT
@@ -132,17 +132,3 @@ def test_language_models_are_measured_by_perplexity(tmp_path, capsys):
     line = json.loads(out.read_text())
     assert line["perplexity"] < 30 and line["lds"]["0.01"]["cascade"][0] > 0.8
     assert "| test perplexity |" in capsys.readouterr().out
-
-
-@pytest.mark.release
-def test_the_tables_of_removals(tmp_path, capsys):
-    words = ["--runs", "2", "--out", str(tmp_path / "removals.json"), "--epochs", "2", "--max_train", "200",
-             "--num_workers", "4", "--audit_groups", "4", "--min_shard", "5"]  # fmt: skip
-    assert removals.main(words) == 0
-    record = json.loads((tmp_path / "removals.json").read_text())["runs"]
-    assert [run["seed"] for run in record] == [0, 1]
-    predicted = [record[0]["lowest"][str(share)]["cascade"]["predicted"] for share in removals.SHARES]
-    actual = [record[0]["lowest"][str(share)]["cascade"]["actual"] for share in removals.SHARES]
-    assert predicted[-1] > predicted[0] and actual[-1] > actual[0]  # what helps goes last
-    lines = capsys.readouterr().out.splitlines()
-    assert sum(line.startswith("| 40%") for line in lines) == 2

@@ -13,7 +13,7 @@ from decentralized import main_pruned
 from decentralized.scoring import score_cache
 from decentralized.storage.run_files import read_partition
 from decentralized.storage.score_files import read_scores, write_scores
-from decentralized.utils.config.pruning_flags import METHODS
+from decentralized.utils.registry import INFLUENCE
 from tests import command
 from tests.command import arguments, load, metrics, prune, refused, same_tensors, summary
 
@@ -53,7 +53,7 @@ def test_the_command_alone_runs_both_stages_and_says_so(tmp_path, capsys, method
 
 
 @pytest.mark.fast_cases(1)
-@pytest.mark.parametrize("method", [pytest.param(m, marks=pytest.mark.slow) if m == "dice" else m for m in METHODS])
+@pytest.mark.parametrize("method", [pytest.param(m, marks=pytest.mark.slow) if m == "dice" else m for m in (*INFLUENCE, "noprune")])
 def test_every_method_end_to_end(copy, method):
     stage1 = copy / "run" / "stage1"
     before = stamps(stage1)
