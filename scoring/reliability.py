@@ -62,7 +62,7 @@ from decentralized.training.measuring.guessing import is_guessing
 from decentralized.training.run_start import list_deviations
 from decentralized.utils.config.network_kinds import is_fine_tuning
 from decentralized.utils.config.pruning_flags import PruningConfig
-from decentralized.utils.config.recipes import PUBLISHED_PRUNING, describe_variant
+from decentralized.utils.config.recipes import PUBLISHED, PUBLISHED_PRUNING, describe_variant
 from decentralized.utils.digest import digest_tensors
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.progress import Progress, bar, ignored, say_once
@@ -78,7 +78,7 @@ MOST_REMOVED = 0.4  # at once: without the 40 % lowest-scored samples the loss w
 
 def introduce_stage1(stage1: Stage1) -> None:
     """Name the selection, unless that was done before the training, and say if the model only guesses."""
-    if not stage1.config.quiet:
+    if stage1.config.recipe == PUBLISHED and not stage1.config.quiet:  # which cannot change a finished training
         say_once(describe_variant("training", stage1.config.recipe, list_deviations(stage1.job)))
     announce_variant(stage1.config, stage1.job)
     announce_selections(stage1.config, stage1.job)

@@ -32,7 +32,17 @@ def load_worker_verdict(stage1: Stage1) -> WorkerVerdict:
     """Return the verdict, which a command computes once. Raise :class:`UsageError` with the reason if there is none."""
     if not has_fair_validation(stage1):
         raise UsageError("the trusted samples seem picked by hand")
-    return stage1.job.once(f"verdict on workers by the {stage1.job.objective}", lambda: judge_run(stage1))
+
+    def judge() -> WorkerVerdict | str:
+        try:
+            return judge_run(stage1)
+        except UsageError as error:  # impossible scores have cost as much as a verdict
+            return str(error)
+
+    verdict = stage1.job.once(f"verdict on workers by the {stage1.job.objective}", judge)
+    if isinstance(verdict, str):
+        raise UsageError(verdict)
+    return verdict
 
 
 def list_worker_names(stage1: Stage1) -> list[str]:

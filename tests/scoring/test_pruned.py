@@ -17,6 +17,7 @@ from decentralized.utils.registry import INFLUENCE
 from tests import command
 from tests.command import arguments, load, metrics, prune, refused, same_tensors, summary
 
+METHODS = (*INFLUENCE, "noprune")
 SMOOTH = ("--model", "mlp_smooth", "--epochs", "4", "--lr", "0.1", "--engine", "threads")
 AUDIT = ("--audit", "--audit_groups", "12", "--methods", "cascade", "--pruning_algorithm", "random")
 AUDIT += ("--audit_queries", "8")
@@ -53,7 +54,7 @@ def test_the_command_alone_runs_both_stages_and_says_so(tmp_path, capsys, method
 
 
 @pytest.mark.fast_cases(1)
-@pytest.mark.parametrize("method", [pytest.param(m, marks=pytest.mark.slow) if m == "dice" else m for m in (*INFLUENCE, "noprune")])
+@pytest.mark.parametrize("method", [pytest.param(m, marks=pytest.mark.slow) if m == "dice" else m for m in METHODS])
 def test_every_method_end_to_end(copy, method):
     stage1 = copy / "run" / "stage1"
     before = stamps(stage1)

@@ -84,7 +84,7 @@ def test_the_help_of_a_script_fits_on_two_screens(script, first, monkeypatch):
     assert flags[0] == first and {"model", "num_workers", "mode", "alpha"} <= set(flags[:12])
     if script == "main_pruned.py":
         assert {"checked_labels", "stage2_from", "explain"} <= set(flags)
-        assert {"flip_labels", "flip_kind", "score_formula"} <= set(flags)
+        assert {"flip_labels", "flip_kind", "recipe"} <= set(flags)
 
 
 def test_a_long_list_of_choices_is_printed_once(capsys):

@@ -33,4 +33,4 @@ def describe_variant(step: str, recipe: str | None, deviations: dict[str, Any]) 
         return f"variant   our {step}, because of {' '.join(f'--{name} {value}' for name, value in deviations.items())}"
     if recipe:
         return f"variant   our {step}, under --recipe {recipe}"
-    return f"variant   our {step} (--recipe published runs the textbook)"
+    return f"variant   our {step}" + (" (--recipe published runs the textbook)" if step == "training" else "")
