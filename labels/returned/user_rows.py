@@ -48,7 +48,8 @@ class UserData:
     def table(self) -> GivenRows | None:
         """Return the table whose rows the samples are, or None."""
         config = self.job.config
-        if not config.dataset_path or is_published_data(config.dataset_name) or self.has_files:
+        has_own_reader = is_published_data(config.dataset_name) or config.dataset_name == "arrays"
+        if not config.dataset_path or has_own_reader or self.has_files:
             return None
         return call_extra("find_given_rows", config, self.sources[0])
 

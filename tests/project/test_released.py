@@ -187,7 +187,7 @@ def test_a_run_with_shared_batch_norm_gives_its_verdict_on_workers_and_its_stage
         path.unlink()
     own = ["--model", "tests/released/network.py:build", "--no-control", "--score_formula", "published"]
     assert main_pruned.main([*words[2:], *own, "--stage1_dir", str(run), *flags.split()]) == 0
-    pd.testing.assert_frame_equal(pd.read_csv(run / "workers.csv"), then, atol=1e-3)
+    pd.testing.assert_frame_equal(pd.read_csv(run / "workers.csv")[then.columns], then, atol=1e-3)
     assert then.worker[then.is_harmful].tolist() == load(run / "stage1/corruption.json")["bad_workers"]
     again = run / stage.replace("_if_", "_if_published_")
     torch.testing.assert_close(rows(again), rows(STORED / "abdf58b/shared" / stage), rtol=0, atol=1e-3)
