@@ -4,6 +4,7 @@ import re
 from types import SimpleNamespace
 
 import numpy as np
+import pandas as pd
 import pytest
 import torch
 from PIL import Image
@@ -108,8 +109,9 @@ def test_the_first_setting_gives_the_table_of_readmes_command(packed, monkeypatc
     places = "--dataset_path", packed / "cifar10", "--run_name", "own"
     assert main_pruned.main([*command.split(), *smaller, *places]) == 0
     for file in "table.csv", "scores.csv":
-        ours, own = ((packed / "results" / run / "experiment" / file).read_text() for run in ("ring-pairs", "own"))
-        assert ours == own
+        ours, own = (pd.read_csv(packed / "results" / run / "experiment" / file) for run in ("ring-pairs", "own"))
+        untimed = [name for name in ours if not name.endswith("seconds")]
+        assert list(ours) == list(own) and ours[untimed].equals(own[untimed])
 
 
 @pytest.mark.release
