@@ -110,12 +110,17 @@ SETTINGS = {
         "trec", "--label_column label --model hf:sentence-transformers/all-MiniLM-L6-v2 --trainable head", OF_SMALL
     ),
 }
-OF_DESIGN = {"svhn": (0.25, 2), "cifar10": (0.5, 3), "cifar100": (0.7, 8), "tinyimagenet": (0.7, 5)}  # share, epochs
-for data, (share, epochs) in OF_DESIGN.items():
+OF_DESIGN = {  # the share and the training
+    "svhn": (0.25, "--epochs 2 --amp"),
+    "cifar10": (0.5, "--epochs 3 --amp"),
+    "cifar100": (0.7, "--epochs 8"),
+    "tinyimagenet": (0.7, "--epochs 5 --amp"),
+}
+for data, (share, training) in OF_DESIGN.items():
     by_if = tuple(Choice(method, share) for method in ("if", "random"))
     rivals = tuple(Choice(method, share) for method in ("dice", "delete", RANDOM_SCORES, MARGIN))
-    SETTINGS[f"short_{data}"] = Setting(data, f"--epochs {epochs}", by_if, seeds=3)
-    SETTINGS[f"rivals_{data}"] = Setting(data, f"--epochs {epochs}", rivals, seeds=1, run=f"short_{data}")
+    SETTINGS[f"short_{data}"] = Setting(data, training, by_if, seeds=3)
+    SETTINGS[f"rivals_{data}"] = Setting(data, training, rivals, seeds=1, run=f"short_{data}")
 
 
 class Options(OwnOptions):

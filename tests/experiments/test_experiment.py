@@ -79,7 +79,8 @@ def test_cells_side_by_side_give_the_same_table(tmp_path, monkeypatch, capsys):
     monkeypatch.setattr(cell_needs, "count_processes", lambda needs: 2)
     there = prune(tmp_path, *GRID, name="there")
     assert "2 runs at a time" in capsys.readouterr().err
-    assert (here / "table.csv").read_text() == (there / "table.csv").read_text()
+    tables = [pd.read_csv(folder / "table.csv").filter(regex="(?<!seconds)$") for folder in (here, there)]
+    pd.testing.assert_frame_equal(*tables, check_exact=True)
 
 
 @pytest.mark.parametrize("flags, cluster", [((), "local:2"), (("--threads", "1"), None)])
