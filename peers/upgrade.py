@@ -101,6 +101,8 @@ def recall_defaults(team: Team, flags: Mapping[str, Any], folder: Path | None) -
         plain |= {"head_scale": 1.0, "epochs": 10}
     if flags.get("model") == "squeezenet":
         plain["mirrored_weights"] = False
+        if not flags.get("recipe"):
+            plain["logit_adjustment"] = 0.0
     if flags.get("model") == "resnet_quick":
         plain["photo_augment"] = "shift_flip"
     if team.terms.privacy is not None:  # its record is written at the end

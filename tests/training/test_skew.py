@@ -464,6 +464,8 @@ def test_every_method_scores_a_run_with_all_remedies(tmp_path, own_network):
     ("--model cnn_quick", ("proportional", "shared", 0.5)),
     ("--model cnn_quick --mode all", ("proportional", "shared", 0.5)),
     ("--model resnet18", ("proportional", "shared", 0)),
+    ("--model squeezenet", ("proportional", "shared", 0.5)),
+    ("--model squeezenet --pretrained", ("proportional", "shared", 0.0)),
     ("--model mlp --recipe skewed", ("proportional", "shared", 0.5)),
     ("--model cnn_quick --aggregation median", ("proportional", "local", 0.5)),
     ("--model cnn_quick --protocol fedavg", ("equal", "shared", 0)),

@@ -327,8 +327,11 @@ def suits(s: Settings, remedy: str, *protocols: str) -> bool:
 
 
 def choose_logit_adjustment(s: Settings) -> float:
-    """Return half an adjustment for our own quick networks. It changes the loss, so others keep the plain one."""
-    is_wanted = s.recipe == SKEWED or (s.model in QUICK_NETWORKS and s.trainable == "all")
+    """Return half an adjustment for our own quick networks. It changes the loss, so others keep the plain one.
+
+    Only SqueezeNet cannot do without it: on SVHN, its workers otherwise learn nothing but their class shares."""
+    is_quick_network = s.model in QUICK_NETWORKS and s.trainable == "all"
+    is_wanted = s.recipe == SKEWED or is_quick_network or network_kinds.is_new_squeezenet(s)
     return 0.5 if is_wanted and suits(s, "logit_adjustment", "gossip", "qg") else 0.0
 
 

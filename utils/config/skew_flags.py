@@ -34,7 +34,7 @@ class SkewFlags:
     )  # fmt: skip
     logit_adjustment: float = flag(
         0.0, help="in training, a worker adds X times log(its class shares / those of all workers) to its logits. The "
-        "default is 0.5 with cnn_quick, the quick ResNets and squeezenet_bn, and with --recipe skewed",
+        "default is 0.5 with cnn_quick, the quick ResNets, squeezenet_bn, a new squeezenet, or --recipe skewed",
         check=NOT_NEGATIVE, when=(STEPS, SHARES_COUNTS),
     )  # fmt: skip
 
