@@ -4,6 +4,7 @@ python -m tests.peers.pruning.test_pinned_team    write pinned_team.json anew
 """
 
 import json
+import re
 import tempfile
 from itertools import groupby
 from pathlib import Path
@@ -21,6 +22,13 @@ PINNED = Path(__file__).with_name("pinned_team.json")
 PRUNINGS = Pruning("if", "auto"), Pruning("cascade", "0.6")
 
 
+def count_bytes(message):
+    """Return the size of a message. A float in a record counts as one byte, since rounding changes its digits."""
+    if message.startswith(b'{"') and message.isascii():
+        message = re.sub(rb"-?\d+(\.\d+(e[-+]\d+)?|e[-+]\d+)", b"0", message)
+    return len(message)
+
+
 def describe_team(folder):
     """Return the messages of the first owner, and the samples and results of each pruning."""
     tables = [make_animals(k).assign(fur=lambda rows: (rows.x > 3).map({True: "red", False: "grey"})) for k in range(3)]
@@ -30,7 +38,7 @@ def describe_team(folder):
 
     def keep_size(k, moment, place, messages, senders):
         if k == 0 and moment == "before":
-            sent.append((place.phase, sum(map(len, messages.values()))))
+            sent.append((place.phase, sum(map(count_bytes, messages.values()))))
 
     team.finish(*map(ask, PRUNINGS), watch=keep_size)
     lines = {"exchanges to agree": len(agreed)}
