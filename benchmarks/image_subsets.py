@@ -16,7 +16,8 @@ VALIDATION, TEST = 50, 200  # of each class
 def link_subset(images: str, results: Path, count: int, people_labels: str = "", tests: int | None = TEST) -> Path:
     """Return a folder with the first ``count`` training images, and with val/ and test/, whose labels are true.
 
-    ``people_labels``: a table whose column worst_of_three has the training labels (pruning/people_labels.py).
+    ``people_labels``: a table whose column worst_of_three has the training labels, and whose column file
+    names each image as train/CLASS/NAME.
     ``tests``: of each class. With None all images of test/ test, and unused training images validate.
     """
     root = Path(images).resolve()

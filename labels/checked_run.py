@@ -97,7 +97,7 @@ def has_photographs(job: Job) -> bool:
 
 def has_brief_check(run: FinishedRun) -> bool:
     """Return whether two models and one fit judge the labels. After a short training on photographs, eight would cost
-    half as much as that training, and judge no better (docs/measurements/labels-results.md)."""
+    half as much as that training, and find fewer wrong labels of CIFAR-10N (F1 0.31 against 0.53)."""
     job = run.job
     is_frozen = isinstance(job.samples, FeatureSamples)  # the models read stored features, which costs little
     is_short = run.summary["epochs"] <= SHORT_TRAINING and load_protocol(job.config).has_steps

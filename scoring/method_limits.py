@@ -1,6 +1,6 @@
 """Apply the ``Limits`` of a method to a run: can it score the run, and will its scores predict retraining?
 
-All of this is known before the training. The thresholds are from docs/measurements/influence-results.md.
+All of this is known before the training. The thresholds come from audits, as by benchmarks.scores.trust.
 """
 
 from __future__ import annotations

@@ -1,1 +1,1 @@
-"""Measure pruning against chance and CCS, and what a cover costs (docs/measurements/pruning-results.md)."""
+"""Measure what pruning gains and costs (docs/measurements/pruning-results.md)."""

@@ -56,7 +56,7 @@ class Options(FurtherOptions):
     shares: tuple[float, ...] = option((0.6,), "shares of the samples to keep, beside auto", SHARE, nargs="*")
     scores: tuple[str, ...] = option((*METHODS, RANDOM_SCORES, "random"), "methods that prune", names=INFLUENCE)
     rivals: tuple[str, ...] = option((), "what a user would do instead", names=RIVALS)
-    true_labels: str = option("", "the column of the true labels, or 'links' for a folder of people_labels.py")
+    true_labels: str = option("", "the column of the true labels")
     checked: int = option(200, "with --true_labels: training samples that are checked, and validate", POSITIVE)
     runs: int = option(5, "seeds", POSITIVE)
     out: str = option("results/benchmarks/by_influence.json", "JSON file to write")

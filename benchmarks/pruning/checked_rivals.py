@@ -27,18 +27,12 @@ from decentralized.utils.errors import UsageError
 from decentralized.utils.random import numpy_rng
 from decentralized.visualization.spreadsheet import write_table
 
-LINKS = "links"  # the true label of an image is the folder that its link leads to (people_labels.py)
-
 
 def read_true_labels(config: PruningConfig, name: str) -> dict[str, str]:
-    """Return the true label of each sample by its source: from a column, or from the links."""
-    if name == LINKS:
-        data = load_data(config)
-        folder = Path(str(config.dataset_path))
-        return {source: (folder / source).resolve().parent.name for source in (*data.sources, *data.test_sources)}
+    """Return the true label of each sample by its source, from a column."""
     table = read_user_table(config.dataset_name, config.dataset_path, choose_table_options(config))
     if table is None or name not in table.cells:
-        raise UsageError(f"--true_labels {name} must be a column of the table, or {LINKS}.")
+        raise UsageError(f"--true_labels {name} must be a column of the table.")
     return table.cells[name].to_dict()
 
 

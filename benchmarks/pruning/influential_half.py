@@ -6,8 +6,6 @@
 
 Settings and seeds can run side by side. Stage 2 starts anew, with the steps of stage 1 unless a row says otherwise.
 "Margin" gives triage one minus the margin in place of IF's sizes.
-"No border" keeps the influential samples of small data too. "Five folds" gives IF's sizes the fewest folds of a team.
-Each seed is an ordinary run. cifar_command.py with --stage1_dir and several shares draws the setting shares.
 """
 
 from __future__ import annotations
@@ -21,7 +19,6 @@ from statistics import fmean
 from typing import NamedTuple
 from unittest import mock
 
-import numpy as np
 import torch
 
 from decentralized.benchmarks.cifar_arrays import VAL_FRACTION, register_archives, register_images
@@ -32,12 +29,8 @@ from decentralized.benchmarks.stored_results import load_result
 from decentralized.benchmarks.tables import Table
 from decentralized.labels.label_check import find_margins
 from decentralized.labels.record_store import load_record
-from decentralized.peers.pruning.validation_folds import FEWEST_FOLDS
-from decentralized.pruning.choosing import sample_table
 from decentralized.pruning.choosing.kept_samples import select_kept_samples
-from decentralized.pruning.choosing.stored_harm import examine_run
 from decentralized.pruning.jobs.prune import run_stage2
-from decentralized.pruning.rules import influential
 from decentralized.scoring.stage1 import Stage1, open_stage1
 from decentralized.storage.pruning_sentences import format_share
 from decentralized.utils.config.parser import parse
@@ -45,8 +38,9 @@ from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.errors import UsageError
 from decentralized.utils.registry import DATASETS, RANDOM_SCORES
 
-ALL, MARGIN, NO_BORDER, FEW_FOLDS = "noprune", "margin", "no border", "five folds"
+ALL, MARGIN = "noprune", "margin"
 SEEDS = (101, 102, 103)  # which have chosen nothing
+IMAGES = 12_000  # of a part of CIFAR
 
 
 class Choice(NamedTuple):
@@ -67,13 +61,12 @@ class Choice(NamedTuple):
 class Setting(NamedTuple):
     """Describe a stage 1, and what follows it.
 
-    ``data``: "whole", a part of CIFAR, one of the design's four data sets, or the option with a path."""
+    ``data``: "whole", a part of CIFAR, one of the design's four data sets, or empty for the digits."""
 
     data: str
     flags: str
     choices: tuple[Choice, ...]
-    seeds: int = 2
-    images: int = 12_000
+    seeds: int
     run: str = ""  # the setting whose stage 1 it shares
 
 
@@ -82,33 +75,14 @@ RIVALS = (
     *(Choice(method) for method in ("dice", "delete", RANDOM_SCORES, MARGIN)),
     *(Choice("el2n", selection=selection) for selection in ("top", "ccs")),
 )
-SHARES = tuple(Choice(method, share) for share in (0.9, 0.7, 0.3) for method in ("if", "random"))
 SHORTER = (Choice("if", has_half_of_steps=True), Choice(ALL, 1.0, has_half_of_steps=True))
-OF_CIFAR = (Choice("if", 0.8), Choice("if", 0.5))
-OF_OTHERS = (Choice("if", 0.6), Choice("if", 0.2))
-OF_SMALL = (*OF_OTHERS, Choice(NO_BORDER, 0.6), Choice(NO_BORDER, 0.2))
-OF_SMALL_CIFAR = (*OF_CIFAR, Choice(NO_BORDER, 0.8), Choice(NO_BORDER, 0.5))
 RESNET = "--model resnet_quick --epochs 10 --amp"
 QUICK = "--model cnn_quick --augment flip --epochs 8"
-MLP = "--model mlp --epochs 15 --worker_weights samples"
-FASHION = f"{MLP} --dataset_name fashionmnist --image_size 14 --val_fraction 0.0033"
 SETTINGS = {
     "all": Setting("whole", RESNET, BY_IF + RIVALS, seeds=3),
-    "shares": Setting("whole", RESNET, SHARES, seeds=1, run="all"),
     "shorter": Setting("whole", RESNET, SHORTER, seeds=1, run="all"),
-    "long": Setting("whole", f"{RESNET} --epochs 35", BY_IF, seeds=1),
     "worst": Setting("cifar10_worst", QUICK, BY_IF + RIVALS, seeds=3),
-    "one_person": Setting("cifar10_one_person", QUICK, OF_CIFAR),
-    "pairs": Setting("cifar10_clean", f"{QUICK} --flip_labels 0.2 --flip_kind pairs", OF_CIFAR),
-    "skewed": Setting("cifar10_clean", f"{QUICK} --alpha 0.1", (*OF_CIFAR, Choice(FEW_FOLDS))),
-    "memorized": Setting("cifar10_one_person", f"{QUICK} --epochs 24", OF_SMALL_CIFAR, images=4000),
-    "fashion_4000": Setting("fashion", f"{FASHION} --max_train 4000", OF_SMALL),
-    "fashion": Setting("fashion", FASHION, OF_OTHERS),
-    "digits": Setting("", MLP, OF_SMALL),
-    "churn": Setting("churn", "--label_column Churn", OF_SMALL),
-    "trec": Setting(
-        "trec", "--label_column label --model hf:sentence-transformers/all-MiniLM-L6-v2 --trainable head", OF_SMALL
-    ),
+    "digits": Setting("", "--model mlp --epochs 15", BY_IF, seeds=1),
 }
 OF_DESIGN = {  # the share and the training
     "svhn": (0.25, "--epochs 2 --amp"),
@@ -126,9 +100,6 @@ for data, (share, training) in OF_DESIGN.items():
 class Options(OwnOptions):
     cifar: str = option("", "folder with cifar10.npz and cifar100.npz (benchmarks/cifar_arrays.py)")
     data: str = option("", "folder with the design's four data sets (benchmarks/learning/four_data_sets.py)")
-    fashion: str = option("", "folder of Fashion-MNIST")
-    churn: str = option("", "the telecom churn table")
-    trec: str = option("", "TREC's questions with the labels of rules, as a CSV file")
     settings: tuple[str, ...] = option(("digits",), "what to measure", names=SETTINGS)
     seeds: tuple[int, ...] = option((), "in place of the seeds of each setting", nargs="*")
     methods: tuple[str, ...] = option((), "only the rows of these methods", nargs="*")
@@ -179,12 +150,10 @@ def offer_data(options: Options, setting: Setting) -> Iterator[list[str]]:
             yield flags
     elif setting.data.startswith("cifar"):
         with mock.patch.dict(DATASETS):
-            register_images(options.cifar, setting.data, range(setting.images), range(10_000))
+            register_images(options.cifar, setting.data, range(IMAGES), range(10_000))
             yield ["--dataset_name", setting.data]
-    elif setting.data and not getattr(options, setting.data):
-        raise UsageError(f"this setting needs --{setting.data}.")
     else:
-        yield ["--dataset_path", getattr(options, setting.data)] if setting.data else []
+        yield []
 
 
 def measure_choice(open_run: Callable[[], Stage1], choice: Choice) -> float:
@@ -192,15 +161,6 @@ def measure_choice(open_run: Callable[[], Stage1], choice: Choice) -> float:
     stage1 = open_run()
     if choice == Choice(ALL, 1.0):
         return stage1.summary["test_accuracy"]
-    if choice.method == NO_BORDER:
-        with mock.patch.multiple(influential, FEWEST_KEPT=0, FEWEST_OF_CLASS=0):
-            return retrain(stage1, select_kept_samples(stage1, "if", choice.share))
-    if choice.method == FEW_FOLDS:
-        folds = np.array_split(examine_run(stage1).influences_mG, FEWEST_FOLDS, axis=1)
-        sizes_m = influential.measure_sizes(np.column_stack([influences_mg.sum(1) for influences_mg in folds]))
-        statistics = sample_table.load_fold_statistics(stage1, "if").assign(size=sizes_m)
-        with mock.patch.object(sample_table, "load_fold_statistics", return_value=statistics):
-            return retrain(stage1, select_kept_samples(stage1, "if", choice.share))
     if choice.method == MARGIN:
         margins_n = torch.from_numpy(find_margins(load_record(stage1, is_pruning=True))[0])
         return retrain(stage1, select_kept_samples(stage1, "el2n", choice.share, scores_n=1 - margins_n))

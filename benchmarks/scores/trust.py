@@ -30,12 +30,10 @@ from decentralized.attribution.if_variants import UNRELIABLE, compute_gradient_r
 from decentralized.attribution.method import weigh_workers
 from decentralized.benchmarks.harness import POSITIVE, FurtherOptions, Report, benchmark, option
 from decentralized.benchmarks.scores.stages import COMMON
-from decentralized.benchmarks.scores.trust_networks import build_small_mobilenet, build_small_vgg
 from decentralized.benchmarks.scores.trust_plot import plot_trust, together
 from decentralized.benchmarks.scores.trust_seeds import measure_cascade, tabulate_seeds
 from decentralized.benchmarks.tables import Table
 from decentralized.networks.architectures.cnn import smooth_variant
-from decentralized.networks.architectures.smooth import resnet9_pooled, resnet18_smooth
 from decentralized.scoring.audit import audit
 from decentralized.scoring.stage1 import open_stage1
 from decentralized.storage.run_files import MetricsLog, read_record, write_json
@@ -107,14 +105,9 @@ LARGER: dict[str, tuple[str, ...]] = {  # measured where asked for: for larger p
     ),
     "ResNet-9, smooth": ("--model", "resnet9_smooth", *RESIDUAL, "--lr", "0.004", "--wd", "0.1"),
     "ResNet-9, pooled": ("--model", "resnet9_pooled", *RESIDUAL),
-    "ResNet-9, ReLU": ("--model", "ResNet-9 with ReLU", *RESIDUAL, "--lr", "0.05"),
     "ResNet-18, smooth": ("--model", "resnet18_smooth", *RESIDUAL),
-    "ResNet-18, ReLU": ("--model", "ResNet-18 with ReLU", *RESIDUAL, "--lr", "0.05"),
-    "VGG-11": ("--model", "small VGG-11", *RESIDUAL, "--lr", "0.05"),
-    "MobileNetV2": ("--model", "small MobileNetV2", *RESIDUAL, "--lr", "0.05"),
     "GPT": ("--model", "gpt", *LANGUAGE, "--lr", "0.005"),
     "GPT, smooth": ("--model", "gpt_smooth", *LANGUAGE, "--lr", "0.02"),
-    "ResNet18, 4 workers": ("--model", "resnet18", "--num_workers", "4", "--batch_size", "16", "--epochs", "15"),
 }
 
 
@@ -163,11 +156,6 @@ def register() -> None:
     for name, parts in VARIANTS.items():
         named = {key: getattr(nn, value) if isinstance(value, str) else value for key, value in parts.items()}
         NETWORKS.setdefault(name, partial(smooth_variant, **named))
-    NETWORKS.setdefault("ResNet-9 with ReLU", partial(resnet9_pooled, activation=nn.ReLU, scale=1.0))
-    rough = partial(resnet18_smooth, activation=nn.ReLU, scale=1.0, gain=1.0)
-    NETWORKS.setdefault("ResNet-18 with ReLU", rough)
-    NETWORKS.setdefault("small VGG-11", build_small_vgg)
-    NETWORKS.setdefault("small MobileNetV2", build_small_mobilenet)
 
 
 def flags(name: str, rest: list[str]) -> list[str]:

@@ -46,21 +46,20 @@ def cnn_smooth(num_classes: int, image_shape: tuple[int, int, int]) -> nn.Sequen
 
 def cnn_smooth_group(num_classes: int, image_shape: tuple[int, int, int]) -> nn.Sequential:
     """:func:`cnn_smooth` with GroupNorm in 8 groups before the activations of its convolutions: more accurate at the
-    same rate, and as smooth (docs/measurements/influence-results.md)."""
+    same rate, and as smooth."""
     return smooth_variant(num_classes, image_shape, groups=8)
 
 
 def cnn_smooth_direct(num_classes: int, image_shape: tuple[int, int, int]) -> nn.Sequential:
     """Two 3x3 convolutions with GroupNorm, GELU and average pooling, as in :func:`cnn_smooth_group`, and the head
     straight on their normalized feature map (50k parameters on 28 x 28): its 3,136 inputs make small rates go far, and
-    a model that moves little moves straight (docs/measurements/influence-results.md)."""
+    a model that moves little moves straight."""
     return smooth_variant(num_classes, image_shape, activation=nn.GELU, groups=8, hidden=False)
 
 
 def cnn_smooth_stem(num_classes: int, image_shape: tuple[int, int, int]) -> nn.Sequential:
     """:func:`cnn_smooth_direct` behind a convolution of 16 channels without pooling, so that features are seen at full
-    size first: on Fashion-MNIST a point more accurate, and nearly as smooth
-    (docs/measurements/influence-results.md)."""
+    size first: on Fashion-MNIST a point more accurate, and nearly as smooth."""
     return smooth_variant(num_classes, image_shape, activation=nn.GELU, groups=8, hidden=False, stem=16)
 
 

@@ -60,7 +60,7 @@ def zero_residual_branches(resnet: nn.Module) -> None:
 
 @torch.no_grad()
 def initialize_resnet(resnet: Any) -> None:
-    """Draw weights from which SGD learns quickly (docs/measurements/networks-results.md)."""
+    """Draw weights from which SGD learns quickly: small convolutions, and weak residual branches."""
     convolutions = [layer for layer in resnet.modules() if isinstance(layer, nn.Conv2d)]
     norms = [layer for layer in resnet.modules() if isinstance(layer, nn.BatchNorm2d)]
     for convolution, norm in zip(convolutions, norms, strict=True):

@@ -32,9 +32,8 @@ def choose_ratio(stage1: Stage1, method: str) -> tuple[float, dict[str, Any]]:
     1 where none does.
 
     Scores fit the quirks of the samples that judge them, and their sums promise gains that are not there (digits
-    without wrong labels, 143 validation samples: docs/measurements/influence-results.md). So each fold of the
-    validation set judges the prunings that the other folds propose, by a retraining without these samples:
-    cross-fitting.
+    without wrong labels, 143 validation samples). So each fold of the validation set judges the prunings that the other
+    folds propose, by a retraining without these samples: cross-fitting.
     """
     config = stage1.config
     ids = stage1.job.train_ids

@@ -32,7 +32,8 @@ from decentralized.utils.influence import join_parameters, load_curvature
 from decentralized.utils.process.progress import say_once
 from decentralized.utils.registry import DIFFICULTIES, Share, get_selection_entry, is_baseline
 
-# With so many steps and validation samples, kfac finds harm that IF misses (docs/measurements/pruning-results.md).
+# On the digits with 143 validation samples, IF missed every confusion after 32 steps, and kfac none. After 60, both
+# found all.
 FEW_STEPS, ENOUGH_FOR_KFAC = range(30, 60), 140
 
 

@@ -5,7 +5,8 @@ learned are the most influential of all. If all of them stayed, they would outwe
 fit the exceptions. So they are thinned more than the data as a whole, and all go if labels are noisy. Fewer data leave
 more samples misclassified, so the cut grows as the data shrink.
 
-The constants are measured in docs/measurements/pruning-results.md.
+On large data, this rule beat a cover by up to 2.4 points, and trailed it by 0.3 at worst. On small data, it lost up to
+2.9 points.
 
 Legend: k samples that compete for places, b of one class.
 """
@@ -20,6 +21,7 @@ from decentralized.utils.registry import AUTO, Share
 
 FEWEST_KEPT = 5000  # samples; with fewer, or with fewer
 FEWEST_OF_CLASS = 400  # in the mean class, a cover is better
+# With half of CIFAR-10 kept, skipping 20, 55 and 75 % of the misclassified images gave 85.3, 87.0 and 87.4 %.
 CUT_FACTOR = 1.5  # the skipped share of the misclassified samples, over the removed share of all samples
 NOISY = 0.03  # the estimated share of wrong labels, from which all misclassified samples are skipped
 

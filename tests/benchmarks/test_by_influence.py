@@ -2,7 +2,7 @@
 
 import pytest
 
-from decentralized.benchmarks.pruning import by_influence, full_size, harm_errors, people_labels
+from decentralized.benchmarks.pruning import by_influence, harm_errors
 from tests.command import SMALL, load
 from tests.extras.checked.cheap_tables import FLAGS, make_animals
 
@@ -20,26 +20,6 @@ def test_confused_labels_are_measured_beside_the_rivals_and_only_once(tmp_path, 
     assert results["0.6"]["if"] > results["0.6"]["all"]
     monkeypatch.setattr(by_influence, "retrain", lambda *_: 0.0)
     assert by_influence.main(words) == 0 and load(tmp_path / "out.json")["results"] == results
-
-
-def test_the_full_experiment_continues_with_its_results_and_times(tmp_path):
-    words = [*SMALL, "--results_dir", tmp_path, "--out", tmp_path / "out.json", "--parts", "ring-0"]
-    assert full_size.main(words) == 0
-    first = load(tmp_path / "out.json")["ring-0"]
-    assert len(first["rows"]) == 10 and {"stage 1", "scores of dice", "selection"} < first["seconds"].keys()
-    assert full_size.main([*words, "ring-1"]) == 0
-    assert load(tmp_path / "out.json")["ring-0"] == first
-
-
-def test_images_are_linked_by_the_labels_of_people(tmp_path):
-    for name in ("train/cat/0.png", "train/dog/0.png", "test/dog/0.png"):
-        (tmp_path / name).parent.mkdir(parents=True)
-        (tmp_path / name).touch()
-    (tmp_path / "labels.csv").write_text("file,one_person\ntrain/cat/0.png,cat\ntrain/dog/0.png,cat\n")
-    people_labels.link_images(tmp_path, str(tmp_path / "labels.csv"), "one_person", tmp_path / "linked")
-    cats = sorted(tmp_path.glob("linked/train/cat/*"))
-    assert [people_labels.has_wrong_label(link) for link in cats] == [False, True]
-    assert (tmp_path / "linked/test/dog/0.png").is_file()
 
 
 def test_the_errors_of_the_test_of_harm_are_counted(capsys):

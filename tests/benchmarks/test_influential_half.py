@@ -1,14 +1,14 @@
-"""The benchmark of triage's two rules, on the digits."""
+"""The benchmark of triage, on the digits."""
 
 import pytest
 
 from decentralized.benchmarks.pruning import influential_half
-from decentralized.benchmarks.pruning.influential_half import ALL, FEW_FOLDS, MARGIN, NO_BORDER, Choice, Setting
+from decentralized.benchmarks.pruning.influential_half import ALL, MARGIN, Choice, Setting
 
 
 @pytest.mark.slow
 def test_each_choice_gets_a_row_and_a_second_command_trains_nothing(tmp_path, monkeypatch, capsys):
-    choices = (*map(Choice, ["if", MARGIN, NO_BORDER, FEW_FOLDS]), Choice(ALL, 1.0, has_half_of_steps=True))
+    choices = (*map(Choice, ["if", MARGIN]), Choice(ALL, 1.0, has_half_of_steps=True))
     monkeypatch.setitem(influential_half.SETTINGS, "digits", Setting("", "--model mlp --epochs 4", choices, seeds=1))
     assert influential_half.main(["--results_dir", str(tmp_path)]) == 0
     table = capsys.readouterr().out

@@ -122,7 +122,7 @@ def choose_scale(solution: Solution) -> Tensor:
     unexplained = solution.error_C.sum() / solution.variance.clamp(min=SMALLEST_VARIANCE)
     share = (1 - unexplained).clamp(SMALLEST_SHARE, 1 - SMALLEST_SHARE)
     log_ratio = torch.log1p(C * share / (1 - share))
-    sharpening = 1.1 + share + 0.15 * log_ratio  # fitted: docs/measurements/algorithms-results.md
+    sharpening = 1.1 + share + 0.15 * log_ratio  # fitted on 56 synthetic problems
     return sharpening * log_ratio / share
 
 

@@ -4,7 +4,7 @@
 are functions of the settled values, and cannot tell a flag from a default. So a flag that repeats a default changes
 nothing. The one exception is a table's length: if it is given, the run keeps its last round.
 
-The values are measured in docs/measurements/networks-results.md.
+docs/measurements/networks-results.md has what they reach.
 """
 
 from __future__ import annotations
@@ -258,6 +258,7 @@ def plan_for_network(s: Settings, usual: Training) -> Training:
     is_whole = s.trainable == "all"
     match s.model:
         case "resnet18" | "resnet34" | "resnet50" if is_whole:
+            # On a thin ResNet18, batches of 16 gained two to three points over 32. Nesterov gained little more.
             return usual._replace(batch_size=16, warmup_step=10)
         case "cnn_quick" | "squeezenet_bn":
             return speed_up(s, usual._replace(epochs=10, batch_size=16), wd=4e-4)
@@ -274,7 +275,7 @@ def plan_for_network(s: Settings, usual: Training) -> Training:
         case "mlp_table" | "mlp_wide":
             return usual._replace(lr=0.005)  # it may diverge at the usual rate
         # With the following rates, scores predict retraining (docs/manual/influence.md).
-        case "cnn_smooth_stem":
+        case "cnn_smooth_stem":  # small steps keep the curvature low, and the decay prevents memorizing
             return usual._replace(epochs=20, batch_size=8, lr=0.004, wd=0.02)
         case "resnet9_smooth":
             return usual._replace(lr=0.004, wd=0.1)
@@ -338,6 +339,7 @@ def choose_logit_adjustment(s: Settings) -> float:
 def choose_photo_augmentation(s: Settings) -> str | None:
     """Return the augmentation of photographs. Crops slow learning down, and pay only in a long training.
 
+    They cost a thin ResNet18 six points in 10 epochs, and gained four in 20.
     None leaves the choice to the network (augmentation.py)."""
     if not may_augment_photos(vars(s)) or s.is_fine_tuning:
         return None

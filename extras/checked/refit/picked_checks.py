@@ -8,6 +8,7 @@ A refit takes them for a random draw, and concludes that most cheap labels are w
    the features of the untrained network, and leaves each sample out, so it treats both kinds alike.
 
 A draw with as many samples of each true class is sound. It is tested with the weights that repair it (checked_draw.py).
+On three tables, it called 1 of 300 random draws picked, none of 40 balanced ones, and all 15 picked sets.
 
 Legend: n unchecked training samples, v checked samples of one part, m = n + v, C classes, K of them, F features.
 """

@@ -13,7 +13,7 @@ from torch import nn
 
 import decentralized as dl
 from decentralized import main
-from decentralized.benchmarks.learning import personal_layers, personal_models
+from decentralized.benchmarks.learning import personal_models
 from decentralized.extras.export.onnx_file import open_session
 from decentralized.extras.personal.owner_fit import compute_personal_outputs, fit_personal_model
 from decentralized.extras.personal.owners import list_owners
@@ -191,10 +191,8 @@ def test_a_gpu_gives_the_personal_models_of_a_cpu():
         assert np.allclose(on_gpu.predict_proba(X, owner="south"), on_cpu.predict_proba(X, owner="south"), atol=0.01)
 
 
-def test_the_benchmarks_run(tmp_path, capsys):
+def test_the_benchmark_runs(tmp_path, capsys):
     make_table().drop(columns="cost").rename(columns={"site": "owner"}).to_csv(tmp_path / "doses.csv", index=False)
     assert personal_models.main(["--tables_dir", str(tmp_path), "--splits", "1", "--epochs", "2"]) == 0
     [row] = [line.split(" | ") for line in capsys.readouterr().out.splitlines() if line.startswith("| doses")]
     assert float(row[4]) < float(row[3]) and row[6] == "3"
-    assert personal_layers.main(["--runs", "1", "--model", "mlp", "--epochs", "1", "--num_workers", "2"]) == 0
-    assert "2 of 2" in capsys.readouterr().out
