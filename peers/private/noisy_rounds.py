@@ -4,6 +4,10 @@ Each round is one step of gradient descent on all training samples of all owners
 is exactly that of Gaussian noise. All owners take the same step, so the layer is a function of the noisy totals alone.
 A restart reads these totals from the journal, and needs no checkpoint.
 
+Each sample's gradient is clipped, and a person's k samples weigh 1/k each. Each of N owners adds 1/(N - 1) of the
+required variance, as OpenDP's discrete Gaussian. The rate and the rounds follow from epsilon and a noisy count of
+persons. Epsilon is computed as for continuous Gaussian noise (Balle and Wang 2018, Theorem 8).
+
 Legend: n samples of an owner, G inputs of the layer, C classes.
 """
 

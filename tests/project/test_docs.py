@@ -145,7 +145,7 @@ def test_the_list_of_pages_is_complete():
     assert set(DOCS) - further_reference - listed == {"docs/README.md"}
 
 
-WORD_LIMITS = {"README.md": 1400, "docs/manual/": 35_000, "docs/details/": 12_000, "docs/measurements/": 24_000}
+WORD_LIMITS = {"README.md": 1200, "docs/manual/": 32_000, "docs/details/": 11_000, "docs/measurements/": 19_000}
 
 
 @pytest.mark.parametrize("place", WORD_LIMITS)

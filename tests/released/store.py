@@ -29,6 +29,9 @@ LEFT = {  # states where they are large
     "digits/stage2_if*/checkpoints": 1,
     "digits/stage2_random*/checkpoints": 0,
     "residual/stage1/checkpoints": 0,
+    "classes/stage1/checkpoints": 0,
+    "classes/stage1/models": 0,
+    "winograd/stage1/models": 0,
     "weighted/stage1/trajectory": 0,
     "weighted/stage2_*/checkpoints": 0,
     "shared/stage2_*/checkpoints": 1,
@@ -53,6 +56,7 @@ MIXED = "--amp --epochs 4 --pruning_algorithm if --train_ratio 0.6 --no-control"
 RIDGE = "--model mlp --max_train 200 --protocol ridge --class_weights balanced --stage 1".split()
 SKEWED = "--num_workers 4 --alpha 0.3 --logit_adjustment 0.5 --batch_norm shared --bad_data 1:label_flip".split()
 SHARED = ["--model", "tests/released/network.py:build", *"--max_train 600 --epochs 8 --batch_size 16".split(), *SKEWED]
+WINOGRAD = "--model cnn --winograd --partition iid --max_train 256 --batch_size 64 --epochs 2".split()
 STOPPED = "--epochs 9 --lr 0.9 --scheduler constant --eval_every 2 --checkpoint_every 2 --patience 2".split()
 ROOMS = {
     "valuation": "-m valuation --max_train 60 --epochs 2 --num_workers 3 --min_shard 5",
@@ -240,6 +244,31 @@ def store_large_table(folder: Path) -> None:
     run(["main_pruned.py", *COMMON, *training, *pruning, "--dataset_path", str(path), *place])
 
 
+def store_many_classes(folder: Path) -> None:
+    """Train a quick network on 30 patterns, so that its last layer is scaled."""
+    path = folder / "data" / "classes.npz"
+    path.parent.mkdir(parents=True, exist_ok=True)
+    draw, classes = np.random.default_rng(0), np.arange(300) % 30
+    images = draw.uniform(0, 200, (30, 8, 8))[classes] + draw.uniform(0, 50, (300, 8, 8))
+    np.savez_compressed(path, X=images.astype(np.uint8), y=classes)
+    place = ["--results_dir", str(folder), "--run_name", "classes"]
+    run(["main.py", *COMMON, "--model", "cnn_quick", "--lr", "0.005", "--dataset_path", str(path), *place])
+
+
+def store_best_round(folder: Path) -> None:
+    """Prune a table of default length. It memorizes its wrong labels, so the run returns to its best round."""
+    from tests.training.measuring.test_keep_best import make_table
+
+    path = folder / "data" / "noisy.csv"
+    path.parent.mkdir(parents=True, exist_ok=True)
+    make_table(0.25).to_csv(path, index=False)
+    training = "--model mlp --optimizer sgd --lr 0.05 --num_workers 2 --partition iid".split()
+    training += "--threads 1 --engine threads --no-plots --quiet".split()
+    pruning = "--pruning_algorithm if --train_ratio 0.8 --no-control".split()
+    place = ["--results_dir", str(folder), "--run_name", "best"]
+    run(["main_pruned.py", *training, *pruning, "--dataset_path", str(path), *place])
+
+
 def export(folder: Path) -> list[str]:
     """Write parts with longer names as JSON: vectors, lists of labels, two annotators, and rejected labels."""
     folder.mkdir(parents=True)
@@ -320,6 +349,7 @@ def main() -> None:
         "frozen": ["main_pruned.py", *SCORED, *DIGITS, "--trainable", "head", "--stage", "1"],
         "smooth": ["main_pruned.py", *SCORED, *SMOOTH, "--stage", "1"],
         "residual": ["main.py", *COMMON, *RESIDUAL],
+        "winograd": ["main.py", *COMMON, *WINOGRAD],
         "local": ["main.py", *SCORED, *DIGITS, "--protocol", "local"],
         "d2": ["main.py", *SCORED, *DIGITS, "--protocol", "d2", "--num_workers", "4"],
         "weighted": ["main_pruned.py", *SCORED, *DIGITS, *WEIGHTED, *AUDITED],
@@ -360,6 +390,10 @@ def main() -> None:
         store_bursts(folder)
     if is_asked("influential"):
         store_large_table(folder)
+    if is_asked("classes"):
+        store_many_classes(folder)
+    if is_asked("best"):
+        store_best_round(folder)
     if is_asked("objects"):
         run(["-m", "tests.released.objects", str(folder / "objects")])
     for name, command in ROOMS.items():
