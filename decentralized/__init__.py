@@ -14,7 +14,7 @@ import sys
 
 from decentralized.module_finder import PACKAGE, TOP_LEVEL, install_finder
 
-__version__ = "0.13.0"
+__version__ = "0.14.0"
 
 _HOME = os.path.dirname(os.path.realpath(__file__))
 # Only a checkout has the link to the benchmarks. A copy of a checkout may have lost all links.
