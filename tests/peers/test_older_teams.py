@@ -46,6 +46,9 @@ TEAMS = {  # the format of each team file, and what becomes of its run
     "abdf58b/pruned/team.json": (19, GOES_ON),
     "abdf58b/masked/masked.json": (19, GOES_ON),
     "abdf58b/masked/private.json": (19, GOES_ON),
+    "94be99e/pruned/team.json": (20, GOES_ON),
+    "94be99e/masked/masked.json": (20, GOES_ON),
+    "94be99e/masked/private.json": (20, GOES_ON),
 }
 
 

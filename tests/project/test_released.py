@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import shutil
 from pathlib import Path
+from unittest import mock
 
 import numpy as np
 import pandas as pd
@@ -15,11 +16,13 @@ from torch import nn
 
 import decentralized as dl
 from decentralized import check_labels, main, main_pruned
+from decentralized.data.dataset_loader import load_dataset
 from decentralized.data.tasks.task import task_of
-from decentralized.networks import load_model
+from decentralized.networks import load_model, winograd
 from decentralized.storage.formats import FORMAT
 from decentralized.storage.run_files import write_json
 from decentralized.storage.score_files import read_scores
+from decentralized.training.predict import open_model
 from decentralized.training.setup.build import make_network
 from decentralized.utils.args import Config
 from decentralized.utils.errors import UsageError
@@ -32,7 +35,7 @@ ONE_OF_EACH_FORMAT = [
     "d28febd/digits", "4877c18/sound", "974456b/text", "23af286/series", "f8c450e/frozen", "ebb0c73/smooth",
     "5cf48c2/table", "5c3ca8e/hub", "88569aa/pictures", "b07667e/ridge", "2cb8928/digits", "aee58c9/auto",
     "28be60f/export", "c759a81/groups", "fd09e5d/continued", "a5b39e7/centred", "0bc5290/early", "9de65e4/influential",
-    "abdf58b/shared",
+    "abdf58b/shared", "94be99e/best",
 ]  # fmt: skip
 
 
@@ -191,6 +194,32 @@ def test_a_run_with_shared_batch_norm_gives_its_verdict_on_workers_and_its_stage
     assert then.worker[then.is_harmful].tolist() == load(run / "stage1/corruption.json")["bad_workers"]
     again = run / stage.replace("_if_", "_if_published_")
     torch.testing.assert_close(rows(again), rows(STORED / "abdf58b/shared" / stage), rtol=0, atol=1e-3)
+
+
+def test_a_run_with_winograds_convolution_is_replayed(copied, tmp_path):
+    run, words = copied("94be99e/winograd")
+    with mock.patch.object(winograd, "convolve", wraps=winograd.convolve) as convolve:
+        assert main.main([*words, "--results_dir", str(tmp_path), "--run_name", "again"]) == 0
+    assert convolve.called
+    torch.testing.assert_close(rows(tmp_path / "again/stage1"), rows(run / "stage1"), rtol=0, atol=1e-4)
+
+
+def test_a_model_of_many_classes_has_its_stored_test_loss():
+    stage = STORED / "94be99e/classes/stage1"
+    stored, data = load(stage / "summary.json"), load_dataset("arrays", STORED / "94be99e/data/classes.npz")
+    logits = open_model(stage / "model.safetensors").outputs(data.test_inputs_m)
+    loss = nn.functional.cross_entropy(logits, data.test_targets_m)
+    assert logits.shape[1] == 30 and loss.item() == pytest.approx(stored["test_loss"], rel=1e-4)
+
+
+def test_a_table_that_returned_to_its_best_round_is_scored_there(copied):
+    run, _ = copied("94be99e/best")
+    then = read_scores(run / "influence/if.zarr")["scores"]
+    shutil.rmtree(run / "influence")
+    opened = dl.open(run)
+    assert opened.summary["rounds"] < opened.summary["rounds_trained"]
+    opened.scores("if")
+    np.testing.assert_allclose(read_scores(run / "influence/if.zarr")["scores"], then, atol=1e-3 * np.abs(then).max())
 
 
 def test_a_refitted_model_opens_and_predicts(copied):

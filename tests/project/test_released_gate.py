@@ -37,7 +37,7 @@ REFUSED = {
     **dict.fromkeys(["05e8e03/d2", "5cf48c2/averaged", "5cf48c2/ridge"], "trains it differently"),
     **dict.fromkeys(OTHER_DATA, "reads them differently"),
 }
-WITHOUT_CHECKPOINT = "1046402/residual"  # it is too large to be archived with one
+WITHOUT_CHECKPOINT = "1046402/residual", "94be99e/classes"  # they are too large to be archived with one
 FIRST = ["05e8e03/d2", "4877c18/pictures", "9de65e4/amp", "23af286/stopped"]
 
 
@@ -76,13 +76,13 @@ def interrupt(stage):
 
 def read_end(stage, name):
     """Return the last weights of the workers, or else the model."""
-    if name == WITHOUT_CHECKPOINT:
+    if name in WITHOUT_CHECKPOINT:
         return safetensors.torch.load_file(stage / "model.safetensors")
     return safetensors.torch.load_file(max(stage.glob("checkpoints/*")))["rows"]
 
 
 def test_all_archived_runs_are_listed():
-    assert len(RUNS) == 66 and len(set(RUNS) - REFUSED.keys()) == 47
+    assert len(RUNS) == 69 and len(set(RUNS) - REFUSED.keys()) == 50
 
 
 @pytest.mark.fast_cases(len(FIRST))
@@ -108,7 +108,7 @@ def test_an_archived_run_opens_and_ends_as_it_did_or_is_refused(copied, name, ca
     else:
         assert train(build_job(stage), stage)["rounds"] == then["rounds"]
         torch.testing.assert_close(read_end(stage, name), read_end(STORED / name / "stage1", name), rtol=0, atol=1e-3)
-        assert (stage / "replay.json").exists() == (name != WITHOUT_CHECKPOINT and run.record["format"] < FORMAT)
+        assert (stage / "replay.json").exists() == (name not in WITHOUT_CHECKPOINT and run.record["format"] < FORMAT)
         assert (stage / "config.json").read_bytes() == (STORED / name / "stage1/config.json").read_bytes()
 
 

@@ -19,7 +19,7 @@ from tests.peers.private.private_teams import PrivateTeam
 from tests.peers.stored_teams import copy_team
 from tests.released.interrupted_team import OWNERS
 
-COMMITS = "88569aa", "b07667e", "aee58c9", "9291de0", "abdf58b"
+COMMITS = "88569aa", "b07667e", "aee58c9", "9291de0", "abdf58b", "94be99e"
 
 
 @pytest.fixture(params=COMMITS)
@@ -81,7 +81,7 @@ def test_an_interrupted_run_sends_only_its_remaining_sums_and_is_charged_once(te
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("commit", ["9291de0", "abdf58b"])
+@pytest.mark.parametrize("commit", ["9291de0", "abdf58b", "94be99e"])
 def test_a_team_with_secure_aggregation_gives_its_model_and_its_scores(commit, tmp_path):
     folder = copy_team(f"{commit}/masked", tmp_path)
     data = [f"{name}={folder / name}.csv" for name in OWNERS]

@@ -45,7 +45,7 @@ def test_the_pruned_model_and_its_verdict_open(stored, tmp_path):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("commit", ["9de65e4", "abdf58b"])
+@pytest.mark.parametrize("commit", ["9de65e4", "abdf58b", "94be99e"])
 def test_the_owners_get_their_results_again_and_prune_further(commit, tmp_path):
     folder = copy_team(f"{commit}/pruned", tmp_path)
     team = SmallTeam.open_stored(folder, "team.json", OWNERS)
