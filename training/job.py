@@ -7,10 +7,11 @@ retrainings of an audit.
     sbatch --array=0-15 --wrap 'python -m training.job FOLDER --part $SLURM_ARRAY_TASK_ID/16'
 
 python -m valuation and main_pruned.py --audit write job files with --cluster recipes; run the same command again to
-collect the results. Each result is written beside its job file, as NAME.result.json. Jobs with a result are skipped, so
-an array that was cancelled or preempted can be started again. A job file is plain JSON and needs this project's code
-and the data of the run, which are checked by a digest; if the data are elsewhere, edit dataset_path in the file. A job
-uses one thread.
+collect the results, a valuation with --resume.
+
+Each result is written beside its job file, as NAME.result.json. Jobs with a result are skipped, so an array that was
+cancelled or preempted can be started again. A job file is plain JSON and needs this project's code and the data of the
+run, which are checked by a digest; if the data are elsewhere, edit dataset_path in the file. A job uses one thread.
 """
 
 from __future__ import annotations
