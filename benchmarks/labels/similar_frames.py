@@ -91,7 +91,7 @@ def measure_checks(options: Options, judge: str, kind: str, scenes: int, frames:
     n = len(order_m) - 2 * held_out
     inputs, labels = (part.split([n + held_out, held_out]) for part in (images_m, torch.from_numpy(given_m)))
     task, val_n = Classification([str(c) for c in range(CLASSES)]), torch.arange(n + held_out) >= n
-    dataset = f"{kind}_{frames}_{draw}"  # a command reads each name once
+    dataset = f"{kind}_{frames}_{draw}"
     DATASETS[dataset] = lambda *_: Arrays(inputs[0], labels[0], inputs[1], labels[1], task, val_n=val_n)
 
     def compare(corrected_n: np.ndarray) -> tuple[float, float]:

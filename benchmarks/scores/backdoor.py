@@ -192,7 +192,7 @@ def main(options: Options) -> Report:
     for seed in loop_seeds(options.runs, options.first_seed):
         for trigger in options.triggers:
             arrays, attack = plant_backdoor(options, trigger, seed)
-            dataset = f"{trigger}{seed}"  # a command reads each name only once
+            dataset = f"{trigger}{seed}"
             DATASETS[dataset] = lambda *_, arrays=arrays: arrays
             config = parse_temporary(options, *DEFAULTS.split(), "--dataset_name", dataset, "--seed", str(seed))
             for row in measure_removals(open_stage1(config), attack):

@@ -39,7 +39,7 @@ from decentralized.utils.errors import UsageError, spell_flags
 from decentralized.utils.process.command import compute_once
 from decentralized.utils.process.progress import say_once
 from decentralized.utils.random import derive_seed
-from decentralized.utils.registry import NETWORKS, call_extra, is_published_data
+from decentralized.utils.registry import DATASETS, NETWORKS, call_extra, is_published_data
 from decentralized.utils.wording import count_noun
 
 C = TypeVar("C", bound=Config)
@@ -85,7 +85,7 @@ def load_data(config: Config, **more: Any) -> Dataset:
             takes_any_shape = not start.reading["form"]["is_image"]
         options["unscaled"] = Unscaled(takes_any_shape, getattr(torch, config.dtype))
     read = partial(call_extra, "read_checked_data") if config.checked_labels or config.label_column else read_data
-    key = name, config.dataset_path, options, config.checked_labels
+    key = name, DATASETS.get(name), config.dataset_path, options, config.checked_labels
     return compute_once("data set", key, partial(read, config, options))
 
 
