@@ -159,6 +159,11 @@ def test_a_verdict_needs_six_episodes_and_savings_are_positive():
     assert "needs less than random (saves +50 %" in compare(6) and "hops +50.0 %" in compare(6)
 
 
+def test_resume_needs_no_run_name_as_in_make_homogeneous(tmp_path):
+    assert main([*SMALL, "--results_dir", tmp_path, *"--agent none --policies random --resume --no-plots".split()]) == 0
+    assert len(list(tmp_path.glob("*/homogeneous/policies.json"))) == 1
+
+
 def test_the_policies_alone_need_no_further_package(tmp_path, monkeypatch, capsys):
     monkeypatch.setattr("importlib.util.find_spec", lambda name: None)
     flags = [*SMALL, "--results_dir", str(tmp_path), "--run_name", "r", "--policies", "random", "tour"]

@@ -38,6 +38,13 @@ def study_of(**settings):
     return train_together(config, job, institution_tests(job), empty_utility(job))
 
 
+def test_a_valuation_is_resumed_by_the_automatic_name_that_it_always_had(tmp_path):
+    flags = "--model linear --max_train 100 --epochs 1 --no-truth --valuations size --no-plots --quiet --threads 1"
+    for _ in range(2):
+        assert main([*flags.split(), "--results_dir", tmp_path, "--resume"]) == 0
+    assert [path.name for path in tmp_path.iterdir()] == ["digits_linear_fedavg4_dirichlet0.5_51e03ee7_seed0"]
+
+
 @given(st.lists(st.floats(-1, 1), min_size=16, max_size=16))
 def test_shapley_values_are_means_over_orders(drawn):
     worth = dict(zip([(), *all_coalitions(4)], drawn, strict=True))

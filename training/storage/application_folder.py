@@ -42,8 +42,8 @@ R = TypeVar("R")
 def open_results(config: C, given: Given) -> Iterator[tuple[C, Path]]:
     """Lock the folder of the results, and yield it with the configuration. Raises :class:`UsageError` where stored
     results have other settings, or where neither ``--resume`` nor ``--overwrite`` is given."""
-    config = resolve_config(config, given, lambda one: find_run_folder(one.training()) / one.application)
-    folder = find_run_folder(config.training()) / config.application
+    config = resolve_config(config, given, lambda one: find_run_folder(one) / one.application)
+    folder = find_run_folder(config) / config.application
     with lock_run_folder(folder.parent), explain_interrupt("finished runs are kept, and --resume continues"):
         try:
             check_stored_results(config, folder)

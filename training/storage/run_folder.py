@@ -38,9 +38,10 @@ LONGEST_NAME = 100
 NAMED_IF_CHANGED = (*REMEDIES, "worker_weights", "mirrored_weights")
 
 
-def name_run(config: Config, named_if_changed: tuple[str, ...] = NAMED_IF_CHANGED) -> str:
+def name_run(command: Config, named_if_changed: tuple[str, ...] = NAMED_IF_CHANGED) -> str:
     """Return ``--run_name``, or a name made of the main settings and of all others that are not at their defaults, so
-    that different runs do not share a folder."""
+    that different runs do not share a folder. An application is named after its training."""
+    config = command.training()
     if config.run_name:
         return config.run_name
     kind = config.partition_kind
@@ -58,7 +59,7 @@ def name_run(config: Config, named_if_changed: tuple[str, ...] = NAMED_IF_CHANGE
         main.append(PUBLISHED)
     in_main = (*marked(Config, "named"), "option")
     settings = {name: value for name, value in list_changed_settings(config).items() if name not in named_if_changed}
-    settings |= {name: getattr(config, name) for name in named_if_changed if not is_default(config, name)}
+    settings |= {name: getattr(config, name) for name in named_if_changed if not is_default(command, name)}
     others = [f"{name}{_format_setting(value)}" for name, value in settings.items() if name not in in_main]
     others += map(format_own_text, config.option)
     others += [f"{name}-{digest[:6]}" for name, digest in file_digests(config).items()]
