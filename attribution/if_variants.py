@@ -39,7 +39,7 @@ from decentralized.attribution.trajectory import LastLayer, Trajectory
 from decentralized.utils.errors import UsageError
 
 DAMPING = 0.1  # default delta as a share of G's mean eigenvalue, Grosse et al., arXiv 2308.03296
-# The gradient ratio from which on the mean LDS was 0.2, against 0.6 in other smooth trainings (benchmarks.scores.trust).
+# A gradient ratio. From it on, the mean LDS was 0.2, and below it 0.6 in smooth trainings (benchmarks.scores.trust).
 UNRELIABLE = 0.08
 PYDVL_FLOATS = 1 << 23  # of the gradients of a batch, of which pyDVL holds about seven copies in float64
 NOT_FINITE = (
