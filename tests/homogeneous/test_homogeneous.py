@@ -307,9 +307,9 @@ def test_one_walk_is_enough_and_other_data_are_refused(tmp_path, capsys):
     assert "config.json" in refused(capsys, main([*flags, "--seeds", "1", "--resume"]))
 
 
-def test_the_commands_of_its_page_are_understood():
-    page = (ROOT / "docs" / "manual" / "homogeneous.md").read_text()
-    commands = re.findall(r"python -m homogeneous\b([^`#\n]*)", page)
+def test_the_commands_of_its_pages_are_understood():
+    pages = "".join(page.read_text() for page in ROOT.glob("docs/m*/homogeneous*.md"))
+    commands = re.findall(r"python -m homogeneous\b([^`#\n]*)", pages)
     assert len(commands) >= 4
     for words in commands:
         with warnings.catch_warnings():
