@@ -25,7 +25,7 @@ from decentralized.utils.registry import INFLUENCE, is_of_user
 # Learning rate / (1 - momentum) x steps. At 15 the published formulas led on an MLP, and at 17 the centred ones on the
 # default CNN for images.
 FARTHEST_PUBLISHED = 16
-# Learning rate x steps, since momentum does not lengthen Adam's steps. The published formulas had an LDS of 0.8 at
+# Learning rate x steps, since momentum does not lengthen Adam's steps. The published formulas had an LDS of 0.7 at
 # 0.06. Beyond, neither formula was reliable, and the centred one pruned better.
 FARTHEST_WITH_ADAM = 0.1
 

@@ -47,7 +47,8 @@ ON_DIGITS = {"mlp": 15, "cnn": 40}  # epochs
 ON_IMAGES = {"thin_resnet": 10, "cnn_quick": 8}
 EPOCHS = ON_DIGITS | ON_IMAGES
 IMAGES, QUERIES, BATCH = 3000, 200, 64
-FLAGS = "--worker_weights samples --threads 1 --audit --audit_fraction 0.5 --resume --quiet --no-plots"
+TRAINING = "--worker_weights samples --batches equal --batch_norm local --logit_adjustment 0"
+FLAGS = f"{TRAINING} --threads 1 --audit --audit_fraction 0.5 --resume --quiet --no-plots"
 
 
 class Options(OwnOptions):
