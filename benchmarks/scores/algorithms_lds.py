@@ -43,7 +43,8 @@ def main(options: Options) -> Report:
         place = ["--results_dir", options.results_dir, "--run_name", name_folder(name)]
         run_quietly(main_pruned.main, [*COMMON, *spell_changes(RUNS[name]), *options.further, *place])
         record = read_json(Path(options.results_dir, name_folder(name), "audit.json"))
-        entries = [record["methods"][method] for method in METHODS]
+        audited = {title.removesuffix("_published"): entry for title, entry in record["methods"].items()}
+        entries = [audited[method] for method in METHODS]
         yield [name, f"{record['full']:.3f}", *(format_interval([one["lds"], *one["interval"]]) for one in entries)]
 
 

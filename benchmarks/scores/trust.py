@@ -197,7 +197,8 @@ def measured(
         stage1.config = dataclasses.replace(stage1.config, audit_fraction=fraction)
         record = audit(stage1)
         line["smoothness"][str(fraction)] = record["metasmoothness"]["mean"]
-        line["lds"][str(fraction)] = {m: [e["lds"], *e["interval"]] for m, e in record["methods"].items()}
+        entries = {name.removesuffix("_published"): entry for name, entry in record["methods"].items()}
+        line["lds"][str(fraction)] = {m: [e["lds"], *e["interval"]] for m, e in entries.items()}
     return line
 
 
