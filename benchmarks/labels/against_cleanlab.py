@@ -23,20 +23,13 @@ import torch
 from torch import Tensor
 
 from decentralized.benchmarks.harness import POSITIVE, OwnOptions, Report, benchmark, loop_seeds, option
-from decentralized.benchmarks.labels.label_cases import (
-    CASES,
-    Case,
-    copy_cifar10n,
-    join_labels,
-    spoil_labels,
-    take_samples,
-)
+from decentralized.benchmarks.labels.label_cases import CASES, Case, join_labels, spoil_labels, take_samples
 from decentralized.benchmarks.tables import Table
 from decentralized.data.core.arrays import Arrays
 from decentralized.labels.label_check import check_labels
 from decentralized.labels.sample_record import TEST
 from decentralized.scoring.stage1 import open_finished_run
-from decentralized.training.core.data_split import load_data
+from decentralized.training.core.data_split import load_data, resolve_workers
 from decentralized.training.runner import train_seeds
 from decentralized.training.setup.build import build
 from decentralized.utils.config.parser import parse
@@ -56,8 +49,6 @@ class Options(OwnOptions):
     fashion: str | None = option(None, "folder with the files of Fashion-MNIST")
     banking77: str | None = option(None, "folder with train.csv and test.csv of Banking77")
     tables: str | None = option(None, "folder with heart.csv, soybean.csv, credit.csv and churn.csv")
-    cifar10: str | None = option(None, "folder with the images of CIFAR-10, as train/CLASS/NUMBER.jpg")
-    cifar10n: str | None = option(None, "CSV file with the labels of CIFAR-10N: columns file and one_person")
     share: float = option(0.1, "of the labels that are flipped", (lambda share: 0 < share < 0.5, "between 0 and 0.5"))
     runs: int = option(3, "seeds", POSITIVE)
     out: str = option("results/benchmarks/labels.json", "JSON file to write")
@@ -69,8 +60,6 @@ def main(options: Options) -> Report:
     given = [name for name, case in CASES.items() if not case.path or getattr(options, case.path)]
     if missing := [name for name in options.cases if name not in given]:
         raise UsageError(f"the case {missing[0]} needs its data: add --{CASES[missing[0]].path} FOLDER.")
-    if options.cifar10 and not options.cifar10n:
-        raise UsageError("--cifar10 needs the labels of people: add --cifar10n FILE.")
     head = ["AUROC", "cleanlab", "precision", "cleanlab", "wrong", "estimated", "cleanlab", "seconds", "cleanlab"]
     yield Table(["case", *head])
     results = {}
@@ -99,11 +88,9 @@ def measure_case(case: Case, name: str, seed: int, options: Options) -> Figures:
     """Spoil the labels, train, and let both sides find the wrong ones."""
     words = [*case.flags.split(), "--seed", str(seed), "--results_dir", str(options.folder), "--run_name", name]
     if case.path:
-        path = Path(getattr(options, case.path), case.file)
-        if case.noise == "people":
-            path = copy_cifar10n(path, options.cifar10n or "", options.folder / f"{name} images")
-        words += ["--dataset_path", str(path)]
+        words += ["--dataset_path", str(Path(getattr(options, case.path), case.file))]
     config = parse(PruningConfig, [*words, "--quiet"], "", varied=True)
+    config = resolve_workers(config)  # while its data set still has the name that gives a table its defaults
     data = take_samples(load_data(config), case.most, seed)
     features_mF = read_features(register_case(config, f"{name} as read", data))
     data, true_m = spoil_labels(data, case.noise, options.share, features_mF, seed)

@@ -5,28 +5,20 @@ Legend: n training and validation samples, m all samples (those n, then the test
 
 from __future__ import annotations
 
-import csv
 import dataclasses
-import io
-import lzma
-import shutil
 from dataclasses import dataclass
-from pathlib import Path
 
 import numpy as np
 import torch
 from torch import Tensor
 
 from decentralized.data.core.arrays import Arrays
-from decentralized.utils.files import read_bytes
-
-CIFAR_IMAGES = 300  # of each class
 
 
 @dataclass(frozen=True)
 class Case:
     """The flags of a training, the option with the path of its data, and its wrong labels: ``uniform`` (any other
-    class), ``similar`` (the class with the nearest mean), ``people`` (CIFAR-10N) or ``none``. ``most``: samples."""
+    class), ``similar`` (the class with the nearest mean) or ``none``. ``most``: samples."""
 
     flags: str
     noise: str = "uniform"
@@ -39,10 +31,8 @@ DIGITS = Case("--model mlp")
 FASHION = Case("--dataset_name fashionmnist --model mlp", path="fashion", most=(4000, 1000))
 MINILM = "--protocol ridge --model hf:sentence-transformers/all-MiniLM-L6-v2 --trainable head"
 BANKING = Case(f"--dataset_name text {MINILM}", path="banking77")
-RESNET = "--protocol ridge --model timm:resnet18.a1_in1k --pretrained --image_size 96"
 TABLES = {"heart": "disease", "soybean": "Class", "credit": "default", "churn": "Churn"}  # and their labels
 CASES = {
-    "cifar10n": Case(f"--dataset_name imagefolder {RESNET}", "people", "cifar10"),
     "digits": DIGITS,
     "fashion": FASHION,
     "banking77": BANKING,
@@ -58,18 +48,6 @@ CASES = {
     "digits-alone": Case("--model mlp --protocol local"),
     "digits-clean": dataclasses.replace(DIGITS, noise="none"),
 }
-
-
-def copy_cifar10n(images: Path, table: str, folder: Path) -> Path:
-    """Copy images of CIFAR-10 into the folders of the labels that one person gave, with the true class in their names.
-    ``table``: a CSV file, plain or packed with xz, with the columns file (train/CLASS/NUMBER.jpg) and one_person."""
-    content = read_bytes(table, "--cifar10n")
-    for row in csv.DictReader(io.StringIO((lzma.decompress(content) if table.endswith(".xz") else content).decode())):
-        file = Path(row["file"])
-        if int(file.stem) < CIFAR_IMAGES:
-            (folder / row["one_person"]).mkdir(parents=True, exist_ok=True)
-            shutil.copyfile(images / file, folder / row["one_person"] / f"{file.stem}_{file.parent.name}{file.suffix}")
-    return folder
 
 
 def take_samples(data: Arrays, most: tuple[int, int] | None, seed: int) -> Arrays:
@@ -93,9 +71,6 @@ def join_labels(data: Arrays) -> np.ndarray:
 def spoil_labels(data: Arrays, noise: str, share: float, features_mF: Tensor, seed: int) -> tuple[Arrays, np.ndarray]:
     """Return the data with wrong labels, and the true labels [m]."""
     true_m, C, n = join_labels(data), data.task.num_outputs, len(data.targets_n)
-    if noise == "people":
-        names = [Path(source).stem.partition("_")[2] for source in (*data.sources, *data.test_sources)]
-        return data, np.array([data.task.names.index(name) for name in names])
     generator = np.random.default_rng(seed)
     other_m = (true_m + generator.integers(1, C, len(true_m))) % C
     if noise == "similar":

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import numpy as np
 import pytest
+from sklearn.datasets import load_wine
 
 from decentralized.benchmarks.labels import against_cleanlab
-from decentralized.benchmarks.labels.label_cases import copy_cifar10n, join_labels, spoil_labels
+from decentralized.benchmarks.labels.label_cases import join_labels, spoil_labels
 from decentralized.data.dataset_loader import load_dataset
 from tests.command import load, refused
 
@@ -31,12 +32,14 @@ def test_similar_flips_lead_each_class_to_one_other_in_all_parts():
     assert len(set(zip(true_m[is_wrong_m], join_labels(spoiled)[is_wrong_m], strict=True))) == 10
 
 
-def test_images_are_copied_to_the_labels_that_people_gave(tmp_path):
-    (tmp_path / "train/cat").mkdir(parents=True)
-    (tmp_path / "train/cat/0001.jpg").write_bytes(b"a cat")
-    (tmp_path / "labels.csv").write_text("file,one_person\ntrain/cat/0001.jpg,dog\ntrain/cat/0900.jpg,cat\n")
-    folder = copy_cifar10n(tmp_path, str(tmp_path / "labels.csv"), tmp_path / "given")
-    assert [path.relative_to(folder).as_posix() for path in folder.rglob("*.jpg")] == ["dog/0001_cat.jpg"]
+@pytest.mark.slow
+def test_a_table_trains_with_the_defaults_of_tables(tmp_path):
+    wine = load_wine(as_frame=True)
+    wine.data.assign(disease=wine.target_names[wine.target]).to_csv(tmp_path / "heart.csv", index=False)
+    flags = ["--cases", "heart", "--tables", str(tmp_path), "--runs", "1", "--out", str(tmp_path / "out.json")]
+    assert against_cleanlab.main(flags) == 0
+    (figures,) = load(tmp_path / "out.json")["cases"]["heart"]
+    assert figures["wrong"] == 18 and figures["auroc"] > 0.9
 
 
 def test_a_case_without_its_data_is_refused(capsys):
