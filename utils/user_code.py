@@ -90,6 +90,11 @@ def allow_all(names: Iterable[str]) -> None:
         allow(name)
 
 
+def list_allowed() -> list[str]:
+    """Return the functions that may run here, with absolute paths for a process in another folder."""
+    return [f"{path.resolve()}:{name.rpartition(':')[2]}" for name, path in _named.items()]
+
+
 def load_own(name: str, kind: str) -> Any:
     """The function. Raises :class:`UsageError` where it was not named for this process, or is not there; what goes
     wrong in the file itself comes as it is, with its traceback."""

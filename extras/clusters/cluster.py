@@ -15,6 +15,7 @@ import shlex
 import signal
 import sys
 from collections.abc import Callable, Generator, Iterator, Sequence
+from functools import partial
 from importlib.util import find_spec
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -25,6 +26,7 @@ from decentralized.training.core.prepared_job import Job
 from decentralized.utils.config.fields import where
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.errors import UsageError, advise_extra
+from decentralized.utils.user_code import list_allowed
 
 if TYPE_CHECKING:
     from dask.distributed import Client
@@ -71,7 +73,8 @@ def completed(
         return
     if cluster == "recipes":
         hand_out([recipes[i] for i in others], folder)
-    for k, text in texts(cluster, [json.dumps(recipes[i].to_json()) for i in others], memory_gb=memory_gb):
+    tasks = [json.dumps(recipes[i].to_json()) for i in others]
+    for k, text in texts(cluster, tasks, partial(done, code=list_allowed()), memory_gb):
         yield others[k], recipes[others[k]].value_of(text, f"what came from --cluster {cluster}")
 
 

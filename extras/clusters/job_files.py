@@ -37,6 +37,7 @@ from decentralized.utils.errors import UsageError, choose
 from decentralized.utils.files import parse_json, read_bytes
 from decentralized.utils.process.pending_results import ResultsMissing
 from decentralized.utils.registry import JOBS, load
+from decentralized.utils.user_code import allow_all
 
 RESULT = ".result.json"
 DIRECTIONS = marked(Config, "job")
@@ -162,8 +163,11 @@ def read_recipe(path: Path) -> Recipe:
     return parse_recipe(read_bytes(path, "recipe"), str(path))
 
 
-def done(text: str) -> str:
-    """A result's text from a recipe's: what another process is sent and sends back."""
+def done(text: str, code: Sequence[str] = ()) -> str:
+    """A result's text from a recipe's: what another process is sent and sends back.
+
+    ``code``: the user's functions that the sending command has allowed. A recipe itself allows none."""
+    allow_all(code)
     recipe = parse_recipe(text, "the job file")
     return json.dumps(recipe.result(recipe.job()), allow_nan=False)
 

@@ -14,6 +14,8 @@ from multiprocessing.context import SpawnContext, SpawnProcess
 from queue import SimpleQueue
 from types import ModuleType
 
+from tqdm import tqdm
+
 ATTEMPTS = 3
 STARTING = threading.Lock()
 
@@ -91,5 +93,6 @@ def follow_parent(lifeline: Connection) -> None:
         lifeline.poll(None)
         os._exit(1)
 
+    tqdm.set_lock(threading.RLock())  # its own lock is a semaphore, which that end would leak with a warning
     signal.signal(signal.SIGINT, signal.SIG_IGN)
     threading.Thread(target=await_end, daemon=True).start()

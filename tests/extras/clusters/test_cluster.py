@@ -94,6 +94,34 @@ def test_a_worker_that_does_not_find_the_code_is_named(tmp_path):
         list(texts(address, ["{}"]))
 
 
+OWN_NETWORK = """
+from torch import nn
+def build(outputs, shape):
+    return nn.Sequential(nn.Flatten(), nn.Linear(64, outputs))
+"""
+
+
+def assert_own_network_is_audited_alike(folder, cluster):
+    (folder / "net.py").write_text(OWN_NETWORK)
+    flags = *AUDIT, "--model", "net.py:build"
+    with contextlib.chdir(folder):
+        here = command.load(prune(folder, *flags) / "audit.json")
+        there = command.load(prune(folder, *flags, "--cluster", cluster, name="far") / "audit.json")
+    assert here["methods"] == there["methods"]
+
+
+@pytest.mark.slow
+@pytest.mark.usefixtures("forked_processes")
+def test_local_processes_may_run_the_code_that_the_command_names(tmp_path):
+    assert_own_network_is_audited_alike(tmp_path, "local:1")
+
+
+@pytest.mark.release
+def test_a_worker_in_another_folder_finds_the_code_that_the_command_names(tmp_path):
+    with scheduler_here() as (address, _):
+        assert_own_network_is_audited_alike(tmp_path, address)
+
+
 @pytest.mark.release
 def test_a_scheduler_that_goes_away_costs_nothing_that_had_ended(tmp_path, undisturbed):
     with scheduler_here() as (address, scheduler):
