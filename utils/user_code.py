@@ -92,7 +92,7 @@ def allow_all(names: Iterable[str]) -> None:
 
 def list_allowed() -> list[str]:
     """Return the functions that may run here, with absolute paths for a process in another folder."""
-    return [f"{path.resolve()}:{name.rpartition(':')[2]}" for name, path in _named.items()]
+    return [f"{path.absolute()}:{name.rpartition(':')[2]}" for name, path in _named.items()]
 
 
 def load_own(name: str, kind: str) -> Any:

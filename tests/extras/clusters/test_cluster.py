@@ -102,7 +102,8 @@ def build(outputs, shape):
 
 
 def assert_own_network_is_audited_alike(folder, cluster):
-    (folder / "net.py").write_text(OWN_NETWORK)
+    (folder / "second_version.py").write_text(OWN_NETWORK)
+    (folder / "net.py").symlink_to("second_version.py")
     flags = *AUDIT, "--model", "net.py:build"
     with contextlib.chdir(folder):
         here = command.load(prune(folder, *flags) / "audit.json")
