@@ -93,6 +93,6 @@ def follow_parent(lifeline: Connection) -> None:
         lifeline.poll(None)
         os._exit(1)
 
-    tqdm.set_lock(threading.RLock())  # its own lock is a semaphore, which that end would leak with a warning
+    tqdm.set_lock(threading.RLock())  # its default lock is a semaphore, which os._exit would leak
     signal.signal(signal.SIGINT, signal.SIG_IGN)
     threading.Thread(target=await_end, daemon=True).start()
