@@ -63,6 +63,7 @@ from decentralized.utils.digest import digest_tensors
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.progress import bar, say, within
 from decentralized.utils.registry import INFLUENCE, Share, call_extra, is_of_user
+from decentralized.workers.learning_record import without_learning
 
 FEW_VALIDATION_SAMPLES = 30
 
@@ -239,7 +240,7 @@ def open_finished_run(
     check_continuation(config, job)
     final = read_final_state(run_dir, job, summary)
     job.decisions.update(final.state.get("decisions", {}))
-    return FinishedRun(config, folder, run_dir, job, summary, final, digest_tensors(final.tensors))
+    return FinishedRun(config, folder, run_dir, job, summary, final, digest_tensors(without_learning(final.tensors)))
 
 
 @contextlib.contextmanager

@@ -12,7 +12,7 @@ from typing import Any
 
 from decentralized.utils.errors import UsageError
 
-FORMAT = 20
+FORMAT = 21
 
 
 class NewerFormat(UsageError):

@@ -21,7 +21,7 @@ from decentralized.training.measuring.evaluation_plan import EvaluationPlan
 from decentralized.training.measuring.run_end import FinalModels, FinalTest, RunEnd, Totals
 from decentralized.training.participants import Participants
 from decentralized.training.protocols import Round
-from decentralized.training.storage import checkpoint
+from decentralized.training.storage import checkpoint, stored_learning
 from decentralized.utils.args import Config
 from decentralized.utils.early_stopping import EarlyStopping
 from decentralized.utils.errors import UsageError
@@ -101,12 +101,14 @@ def _return_to_best(trainer: Trainer) -> None:
     checkpoint.restore(trainer.fleet, found.tensors)
     trainer.fleet.isolated = set(found.state["isolated"])
     trainer.done = found.round
+    stored_learning.restore(trainer.fleet, found.tensors)
     if best_round.is_averaged_at_best(trainer.job):
         trainer.participants.wait()  # all have read the checkpoint that is replaced
         best_round.restore_state_before(trainer.fleet, found)
         before = best_round.copy_state_before(trainer.fleet)
         event = best_round.repeat_round(trainer.job, trainer.fleet, found.round, is_last=True)
         trainer.count_costs(dataclasses.replace(event, samples=0))
+        stored_learning.restore(trainer.fleet, found.tensors)  # the repeated round must not count twice
         state = found.state | {"decisions": trainer.job.decisions}
         trainer.write_state(checkpoint.FOLDER, state, keep=None, more=before)
 

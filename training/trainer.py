@@ -45,7 +45,7 @@ from decentralized.training.participants import Participants, find_participants
 from decentralized.training.protocols import Round, count_epochs
 from decentralized.training.protocols.links import BEST_ROUND
 from decentralized.training.run_start import update_execution, write_record
-from decentralized.training.storage import checkpoint, kept_models
+from decentralized.training.storage import checkpoint, kept_models, stored_learning
 from decentralized.training.storage.same_run import check_same_run
 from decentralized.utils.early_stopping import EarlyStopping
 from decentralized.utils.process.held_signals import HeldSignals
@@ -99,6 +99,7 @@ class Trainer:
         has_snapshots = snapshots or (self.config.ends_at_best and not self.seeks_best)
         self.snapshot_every = checkpoint.snapshot_interval(self.rounds) if has_snapshots else None
         self.fleet: Fleet = self.participants.make_fleet(job)
+        self.fleet.recorder = stored_learning.make_recorder(job, self.fleet, run_dir)
         self.stopping = EarlyStopping(evaluation_plan.count_patience(job, self.protocol), self.config.min_delta)
         self.shared = self.protocol.shared
         self.has_consensus = self.protocol.has_consensus(job)
@@ -275,6 +276,7 @@ class Trainer:
         if BEST_ROUND in self.job.decisions and not self.is_finished:  # it had ended there, and got more epochs
             best_round.restore_state_before(self.fleet, stored)
             best_round.repeat_round(self.job, self.fleet, stored.round, is_last=False)
+        stored_learning.restore(self.fleet, stored.tensors)  # last, so that a repeated round does not count twice
 
     def _keep_model(self) -> None:
         """Write the run's model of this instant, or a real owner's own model, for the check of labels."""
@@ -431,14 +433,17 @@ class Trainer:
         self._writes.wait()  # so that there is only one copy
         tensors = checkpoint.fetch_state(self.fleet)
         snapshot = checkpoint.Checkpoint(self.done, tensors, {}, self.job.identity["digest"])
+        may_end_here = not self.sees_all_workers and self.config.ends_at_best  # a real owner returns to a snapshot
+        learning = stored_learning.fetch(self.fleet) if folder == checkpoint.FOLDER or may_end_here else {}
         state = copy.deepcopy(state)
         best = self._best_kept
 
         def write() -> None:
             checkpoint.make_canonical(self.fleet, tensors)
             if is_snapshot:  # before the checkpoint, after which this round is not made again
-                checkpoint.write(self.run_dir / checkpoint.TRAJECTORY, snapshot, None, *part, wait)
-            whole = dataclasses.replace(snapshot, tensors=tensors | (more or {}), state=state)
+                kept = dataclasses.replace(snapshot, tensors=tensors | learning) if may_end_here else snapshot
+                checkpoint.write(self.run_dir / checkpoint.TRAJECTORY, kept, None, *part, wait)
+            whole = dataclasses.replace(snapshot, tensors=tensors | learning | (more or {}), state=state)
             checkpoint.write(self.run_dir / folder, whole, keep, *part, wait, best)
             if folder == checkpoint.FOLDER:
                 self._saved = snapshot.round

@@ -42,6 +42,7 @@ from decentralized.workers.engines.shared_statistics import ServerRounds
 from decentralized.workers.engines.step_batch import Backward, Batch, Gradients, Schedule
 from decentralized.workers.engines.step_graph import GRAPH_ERRORS, StepGraph
 from decentralized.workers.evaluation import evaluate_rows
+from decentralized.workers.learning_record import Recorder
 from decentralized.workers.mixing import mix_replicas, mix_rows, without_workers
 from decentralized.workers.optimizers import SGD, Optimizer, descend, state_size
 from decentralized.workers.private_step import Privacy
@@ -114,6 +115,7 @@ class Fleet:
         self.isolated: set[int] = set()  # workers that nobody hears any more
         self.uncounted: frozenset[int] = frozenset()  # workers that the consensus leaves out from the start
         self.watch: Callable[[], None] | None = None  # told when the local steps of a round have been made
+        self.recorder: Recorder | None = None  # of how each sample is learned; set it before the first step
         self._spare_RD = torch.empty(0)
         self._step_graph: StepGraph | None = None
 
@@ -129,7 +131,13 @@ class Fleet:
             workers = None
         rows = self.rows_of(workers)
         schedule = self.schedule(steps_N)  # which samples each worker draws
-        if self.engine.recorded and workers is None:  # a GPU replays a recording of train_chunk
+        losses_R = self._train_rows(rows, schedule, lr, is_whole=workers is None)
+        if self.recorder is not None:
+            self.recorder.add_step(schedule.ids_NB, rows)
+        return losses_R
+
+    def _train_rows(self, rows: list[int], schedule: Schedule, lr: float, is_whole: bool) -> Tensor:
+        if self.engine.recorded and is_whole:  # a GPU replays a recording of train_chunk
             try:
                 self._step_graph = self._step_graph or StepGraph(self)
                 return self._step_graph(self, self.batch(rows, schedule), lr)
@@ -157,6 +165,8 @@ class Fleet:
             # 1. The forward pass. Shared statistics correct BatchNorm in it.
             parameters = self.engine.leaves(rows_nD)
             outputs_nBC, backward = self.forward(parameters, rows_nD, piece)
+            if self.recorder is not None:
+                self.recorder.put(outputs_nBC, part, piece.first)
 
             # 2. The loss. Change it in Samples.training_losses (data/core/batches.py), which the scores call too.
             loss_n = piece.mean(self.samples.training_losses(outputs_nBC, piece.targets, piece.ids))

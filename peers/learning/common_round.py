@@ -19,7 +19,7 @@ from decentralized.peers.exchange.post import FINISH
 from decentralized.peers.learning.team_job import TeamJob
 from decentralized.training.measuring.best_round import Validation, is_worth_returning
 from decentralized.training.protocols import load_protocol
-from decentralized.training.storage import checkpoint
+from decentralized.training.storage import checkpoint, stored_learning
 from decentralized.training.trainer import Trainer
 from decentralized.utils.errors import UsageError
 from decentralized.workers.evaluation import evaluate_rows
@@ -89,9 +89,11 @@ def return_to_round(trainer: Trainer, done: int) -> None:
     if done == trainer.done:
         return
     try:
-        checkpoint.restore(trainer.fleet, read_state(trainer, done))
+        tensors = read_state(trainer, done)
     except ValueError as error:
         raise UsageError(f"{error}. That is the team's best round: restore the file.") from error
+    checkpoint.restore(trainer.fleet, tensors)
+    stored_learning.restore(trainer.fleet, tensors)
     trainer.done = done
 
 

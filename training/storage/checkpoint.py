@@ -5,7 +5,7 @@ and in its metadata the round, the state of the trainer as JSON, the run that it
 It takes the place of its file at once, whole and flushed to the disk. The last two are kept until the run has ended,
 then the last one; a damaged one is recognized by its checksum, and the one before it is used. If the run looks for its
 best round, the one that each of the two refers to is kept as well. Several processes write a part each, with their own
-rows; any number of processes can read it.
+rows; any number of processes can read it. A classifier's stage 1 adds its learning record (stored_learning.py).
 
 Legend: R rows of the fleet, D floats a row, P trainable ones.
 """
