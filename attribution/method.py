@@ -76,6 +76,7 @@ class Memory(NamedTuple):
     has_hessians: bool = False  # it multiplies by the Hessians of steps
     has_states: bool = False  # it holds the states between two snapshots
     remedy: str = ""  # a flag with which it needs less
+    has_snapshots: bool = True  # it reads states of all workers from within the training
 
 
 class Limits(NamedTuple):

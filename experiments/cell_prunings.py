@@ -41,7 +41,7 @@ from decentralized.scoring.own_methods import (
 from decentralized.scoring.reliability import introduce_pruning, warn_of_guessing, warn_of_unreliable_scores
 from decentralized.scoring.score_cache import find_stored_scores, list_score_settings, load_pruning_scores
 from decentralized.scoring.scoring_needs import plan_for_methods
-from decentralized.scoring.selections import is_top_by_default, label_selection
+from decentralized.scoring.selections import is_top_by_default, label_selection, read_cutoff
 from decentralized.scoring.stage1 import Stage1, check_scorable, open_stage1, run_stage1
 from decentralized.storage.folder_reader import RunFolder
 from decentralized.storage.pruning_sentences import (
@@ -309,6 +309,8 @@ def is_stage_of(config: PruningConfig, stage: RunFolder) -> bool:
     if not is_same_share and config.train_ratio != AUTO:
         return False
     if record.get("rule") != digest_selection(config.selection):
+        return False
+    if record.get("cutoff") != read_cutoff(config):
         return False
     if record.get("code") != digest_method(str(config.prunes_by)):  # it is reused only if it keeps the same samples
         return False

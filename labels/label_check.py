@@ -34,7 +34,7 @@ from scipy.special import softmax
 
 from decentralized.data.tasks.task import Task
 from decentralized.labels import model_outputs
-from decentralized.labels.checked_run import SHORT_TRAINING, CheckedRun, prepare_check
+from decentralized.labels.checked_run import CheckedRun, prepare_check
 from decentralized.labels.checked_samples import can_refit, clear_doubts, find_checked, set_picked_aside
 from decentralized.labels.equal_samples import find_conflicts, settle_conflicts
 from decentralized.labels.label_noise import Judgement, judge_classes, judge_findings
@@ -126,9 +126,8 @@ def join_test_rows(learned: SampleRecord, whole: SampleRecord) -> SampleRecord:
         if isinstance(values_m, np.ndarray)
     }
     judgement = dataclasses.replace(learned.judgement, **joined)  # type: ignore[arg-type]
-    for margins_m, of_learned in (whole.margin_m, learned.margin_m), (whole.learned_m, learned.learned_m):
-        if margins_m is not None and of_learned is not None:
-            margins_m[: len(learned.ids_m)] = of_learned
+    if whole.margin_m is not None and learned.margin_m is not None:
+        whole.margin_m[: len(learned.ids_m)] = learned.margin_m
     counts = {"wrong_counts": learned.wrong_counts, "seen_tests": learned.seen_tests}
     return dataclasses.replace(whole, judgement=judgement, **counts)  # type: ignore[arg-type]
 
@@ -261,23 +260,9 @@ def apply_exceptions(record: SampleRecord, judgement: Judgement, rule: Rule, out
 
 
 def add_margins(record: SampleRecord, outputs_SmC: np.ndarray) -> SampleRecord:
-    """Return the record with the final margins, and with those that tell whether a label was learned, not memorized.
-
-    After a short training, both are the same. A long one memorizes wrong labels, so there the mean of all models
-    counts (Pleiss et al. 2020)."""
+    """Return the record with the margins of the final model."""
     labels_m = record.labels_m
-    is_short = record.run.job.config.epochs <= SHORT_TRAINING
-    counted_SmC = outputs_SmC[-1:] if is_short else outputs_SmC
-    margins = [measure_margins(outputs_mC[: len(labels_m)], labels_m) for outputs_mC in counted_SmC]
-    return dataclasses.replace(record, margin_m=margins[-1], learned_m=np.mean(margins, 0))
-
-
-def find_margins(record: SampleRecord) -> tuple[np.ndarray, np.ndarray]:
-    """Return both margins [n] of stage 1. A judge's check lacks them."""
-    if record.judge or record.learned_m is None:
-        record = list_samples(record.run, has_test=False)
-        record = add_margins(record, model_outputs.collect_outputs(record.run, has_test=False))
-    return record.index_by_id(record.margin_m), record.index_by_id(record.learned_m)
+    return dataclasses.replace(record, margin_m=measure_margins(outputs_SmC[-1, : len(labels_m)], labels_m))
 
 
 def measure_margins(logits_mC: np.ndarray, labels_m: np.ndarray) -> np.ndarray:

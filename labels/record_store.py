@@ -70,7 +70,6 @@ def store_check(run: FinishedRun, check: SampleRecord) -> SampleRecord:
     judgement = vars(check.judgement) | {"batches": list(map(vars, check.judgement.batches))}
     details: dict[str, Any] = {"are_checks_picked": check.are_checks_picked, "seen_tests": check.seen_tests}
     details |= {"conflicts": check.conflicts, "margin_m": check.margin_m, "wrong_counts": check.wrong_counts}
-    details["learned_m"] = check.learned_m
     ending = name_judge_suffix(run)
     store_parts(run, {f"judgement{ending}": judgement, f"details{ending}": details | {"judge": check.judge}})
     return report_counts(read_record(run))
@@ -114,7 +113,6 @@ def read_record(run: FinishedRun) -> SampleRecord:
         judgement=Judgement(**judgement | {"batches": batches, "unknown": tuple(judgement["unknown"])}),
         conflicts=tuple(map(np.array, details["conflicts"])),
         margin_m=details["margin_m"],
-        learned_m=details.get("learned_m"),
         wrong_counts=details["wrong_counts"] and WrongCounts(*details["wrong_counts"]),
         has_check=True,
         judge=JudgeResult(str(run.config.check_with), *details["judge"][1:]) if details.get("judge") else None,

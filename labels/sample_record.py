@@ -106,7 +106,6 @@ class SampleRecord:
     judge: JudgeResult | None = None  # if --check_with has replaced the run's own model (pretrained_judge.py)
     changes: Mapping[int, RowChange] = field(default_factory=dict)  # by id, for cleaned.csv (row_verdicts.py)
     seen_tests: int = 0  # test images that show the scene of a training image (related_samples.py)
-    learned_m: np.ndarray | None = None  # the margin that tells whether a label was learned (label_check.py)
 
     @property
     def is_train_m(self) -> np.ndarray:

@@ -4,6 +4,7 @@ A team file is never rewritten, because its digest names the run. Every team ope
 journal: the owners cannot replay it alone, so they go on only where this version makes the same exchanges.
 
     private, any format     goes on if its data and its network are the same; a new run would spend budget again
+    format 20               goes on
     format 19               goes on, unless it has begun with shared statistics of BatchNorm, which it sent whole
     format 18               goes on
     format 17               goes on, unless it has --amp
@@ -32,7 +33,9 @@ from decentralized.utils.process.shell_words import quote_word
 
 FIRST_CONTINUED = 17
 FIRST_WITH_REMEDIES = 19
-FIRST_ALIKE = 18  # from this format on, --amp and prunings are as in this version
+FIRST_ALIKE = 18  # from this format on, --amp and the sums of prunings are as in this version
+FIRST_WITH_OWN_STATISTICS = 20  # it also added two exchanges, and changed the defaults that recall_defaults lists
+FIRST_WITH_LEARNING = 21  # from this format on, triage reads the learning record
 LAST_WITH_RULES = 18  # up to this format, the reading of tables and texts named the format
 WARNING = "warning: "
 CHANGED_DEFAULTS = (
@@ -77,7 +80,7 @@ def check_rounds_go_on(job: Job, stage: RunFolder) -> None:
     """Raise UsageError where an older version has begun this training with other rounds or other messages."""
     if not stage.has_run or not is_older(record := read_run_config(stage.config_path)):
         return
-    if job.engine.sharing is not None:
+    if job.engine.sharing is not None and record["format"] < FIRST_WITH_OWN_STATISTICS:
         reason = "whose messages held each owner's own statistics of BatchNorm"
     elif has_full_last_round(record) and not has_whole_rounds(job):
         reason = "whose last round went beyond --epochs"
@@ -91,7 +94,7 @@ def check_rounds_go_on(job: Job, stage: RunFolder) -> None:
 
 def recall_defaults(team: Team, flags: Mapping[str, Any], folder: Path | None) -> dict[str, Any]:
     """Return the defaults with which an older version has begun an owner's run. A team file has only the flags."""
-    if not is_older_team(team.terms.format):
+    if team.terms.format >= FIRST_WITH_OWN_STATISTICS:
         return {}
     plain = {} if team.terms.format >= FIRST_WITH_REMEDIES else {name: getattr(Config, name) for name in REMEDIES}
     plain["separate_tests"] = False  # the owners keep their splits
@@ -120,6 +123,11 @@ def is_older_team(team_format: int) -> bool:
     return team_format < FORMAT
 
 
+def has_further_exchanges(team_format: int) -> bool:
+    """Return whether the owners agree on a regression's linear features, and count missing second derivatives."""
+    return team_format >= FIRST_WITH_OWN_STATISTICS
+
+
 def sums_further_checks(team_format: int) -> bool:
     """Return whether the owners have agreed to the sums for the verdict on owners, the fallback and picked checks."""
     return team_format >= FIRST_WITH_REMEDIES
@@ -144,7 +152,7 @@ def list_simulation_notes(team_format: int) -> list[str]:
 
 def list_share_notes(team_format: int) -> list[str]:
     """Return the note that a share is not filled as the team's own version would have filled it."""
-    if team_format >= FIRST_ALIKE:
+    if team_format >= FIRST_WITH_LEARNING:
         return []
     return [f"the team is of format {team_format}, whose version may have kept other samples for this share"]
 

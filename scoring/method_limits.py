@@ -261,7 +261,7 @@ class _Operators(TorchDispatchMode):
 
 
 def check_classes(config: PruningConfig, method: str) -> None:
-    """Refuse EL2N and forgetting for other tasks than classification."""
+    """Refuse the scores of difficulty for other tasks than classification."""
     if load_method(method).limits.needs_classes and not (task := load_data(config).task).one_class:
         raise UsageError(f"{method} needs one class per sample, but the task is {task.kind}: use another method.")
 

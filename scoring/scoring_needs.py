@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import dataclasses
 import shutil
+import warnings
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
@@ -21,15 +22,16 @@ from decentralized.training.protocols import find_derivative_obstacle, load_prot
 from decentralized.training.setup import memory_check
 from decentralized.training.setup.build import build
 from decentralized.training.setup.memory_check import MemoryNeeds
-from decentralized.training.storage import checkpoint
+from decentralized.training.storage import checkpoint, kept_models
 from decentralized.utils.config.new_run import check_lora
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.command import compute_once
 from decentralized.utils.process.progress import say
 from decentralized.utils.registry import EXACT_METHOD
+from decentralized.utils.wording import format_bytes
 from decentralized.workers.derivatives import KEPT, KEPT_ON_GPU, piece_size
-from decentralized.workers.optimizers import Adam
+from decentralized.workers.optimizers import Adam, state_size
 
 OF_ADAM = 10  # further matrices: the derivatives of two steps, and the adjoints of both moments
 
@@ -47,13 +49,21 @@ def list_scoring_methods(config: PruningConfig, job: Job | None = None) -> list[
 
 
 def find_memory(config: PruningConfig, method: str) -> Memory | None:
-    """Return what a method holds during a replay, or None if it makes none."""
-    return None if method in UNSCORED else load_method(method).memory(select_options(config))
+    """Return what a method holds during a replay, or None if it makes none. Explanations use published formulas."""
+    if method in UNSCORED:
+        return None
+    return load_method(method).memory(select_options(config, "" if config.explain else method))
+
+
+def reads_snapshots(config: PruningConfig, method: str) -> bool:
+    """Return whether a method goes back to states of all workers."""
+    memory = find_memory(config, method)
+    return memory is not None and memory.has_snapshots
 
 
 def plan_for_methods(config: PruningConfig, methods: Sequence[str]) -> PruningConfig:
     """Return the configuration with the method that needs most, so that its stage 1 serves all of them."""
-    by_needs = sorted(methods, key=lambda method: find_memory(config, method) or ())
+    by_needs = sorted(methods, key=lambda method: (reads_snapshots(config, method), find_memory(config, method) or ()))
     return dataclasses.replace(config, pruning_algorithm=by_needs[-1]) if methods else config
 
 
@@ -61,7 +71,7 @@ def is_replayed(config: PruningConfig, job: Job | None = None) -> bool:
     """Return whether stage 1 may be replayed: by one of the command's methods, or by a later command."""
     if config.wrong_labels or find_derivative_obstacle(config):
         return False
-    return any(find_memory(config, method) for method in list_scoring_methods(config, job) or [EXACT_METHOD])
+    return any(reads_snapshots(config, method) for method in list_scoring_methods(config, job) or [EXACT_METHOD])
 
 
 def check_score_files(config: PruningConfig) -> None:
@@ -127,6 +137,31 @@ def estimate_scoring(config: PruningConfig, job: Job, method: str) -> MemoryNeed
     return MemoryNeeds(stored + least * row, training.most + most * row, (training.passes[0], passes))
 
 
+def count_needed_bytes(job: Job, run_dir: Path) -> int:
+    """Return the least that stage 1 takes on the disk: its checkpoints while it writes one, and the kept models."""
+    row_floats = job.initial_ND.shape[1]
+    checkpoint_floats = job.config.num_workers * (row_floats + state_size(job.optimizer, job.engine.layout))
+    models = 1 + len(kept_models.plan_kept_rounds(job, run_dir, load_protocol(job.config).rounds(job)))
+    return ((checkpoint.KEEP + 1) * checkpoint_floats + models * row_floats) * job.initial_ND.element_size()
+
+
+def measure_free_bytes(run_dir: Path) -> int:
+    """Return the free space on the disk of a folder, which need not exist yet."""
+    existing = next(path for path in (run_dir.absolute(), *run_dir.absolute().parents) if path.exists())
+    return shutil.disk_usage(existing).free
+
+
+def check_disk(job: Job, run_dir: Path) -> None:
+    """Warn before a new training whose files will not fit."""
+    needed, free = count_needed_bytes(job, run_dir), measure_free_bytes(run_dir)
+    if needed > free and not checkpoint.stored(run_dir / checkpoint.FOLDER):
+        warnings.warn(
+            f"the checkpoints and models of stage 1 need about {format_bytes(needed)}, but only {format_bytes(free)} "
+            "are free: free some disk space, or choose another --results_dir",
+            stacklevel=2,
+        )
+
+
 def has_room_for_states(job: Job, run_dir: Path) -> bool:
     """Return whether sqrt(T) states fit on the disk. Say how much they take where that is much."""
     protocol = load_protocol(job.config)
@@ -135,8 +170,7 @@ def has_room_for_states(job: Job, run_dir: Path) -> bool:
     fleet = job.make_fleet(job.sample_weights_n[None])
     protocol.start(fleet, job)
     state_bytes = checkpoint.count_bytes(fleet)
-    existing = next(path for path in (run_dir.absolute(), *run_dir.absolute().parents) if path.exists())
-    free = shutil.disk_usage(existing).free
+    free = measure_free_bytes(run_dir)
     if states * state_bytes > 1e9:
         say(
             f"scoring needs {states} states of {state_bytes / 1e9:.2f} GB on disk ({states * state_bytes / 1e9:.1f} GB "

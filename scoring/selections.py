@@ -24,9 +24,10 @@ from decentralized.utils.registry import (
     is_own_selection,
     load,
 )
-from decentralized.utils.user_code import short
+from decentralized.utils.user_code import parse_options, short
 
 CLASSES = "one class per sample"
+FURTHER_ARGUMENTS = ("features", "record")  # a user's selection gets them if it has such parameters
 MEANING_OF_AUTO = "removes the samples that seem harmful or mislabelled, and keeps all others"
 
 
@@ -56,7 +57,8 @@ def check_selection(config: PruningConfig) -> None:
     if config.train_ratio == AUTO and not (task := load_data(config).task).one_class:
         raise UsageError(f"--train_ratio auto needs {CLASSES}, but the task is {task.kind}: give a number.")
     if is_own_selection(config.selection):
-        check_own_rule(str(config.selection))
+        check_own_rule(config)
+    read_cutoff(config)
     flag, entry = f"--selection {config.selection}", get_selection_entry(config.selection)
     if entry.needs_classes and not (task := load_data(config).task).one_class:
         raise UsageError(f"{flag} needs {CLASSES}, but the task is {task.kind}: remove the flag.")
@@ -96,13 +98,27 @@ def label_selection(selection: str) -> str:
     return format_own_text(short(selection).replace(".py:", "."))
 
 
-def check_own_rule(selection: str) -> None:
-    """Refuse a user's selection unless it takes the two arguments."""
+def check_own_rule(config: PruningConfig) -> None:
+    """Refuse a user's selection unless it takes the two arguments, and needs only what the task has."""
+    selection = str(config.selection)
     rule = load(SELECTION_RULES, selection, "selection")
     try:
-        inspect.signature(rule).bind("samples", "count")
+        signature = inspect.signature(rule)
+        signature.bind("samples", "count", **{name: None for name in FURTHER_ARGUMENTS if name in signature.parameters})
     except TypeError as error:
         raise UsageError(
             f"the selection {short(selection)} must take (samples, count): a DataFrame of a worker's samples with the "
             "columns score, label and worker, and how many ids of its index to return."
         ) from error
+    if "record" in signature.parameters and not load_data(config).task.one_class:
+        raise UsageError(f"only a task with {CLASSES} has a learning record: remove 'record' from {short(selection)}.")
+
+
+def read_cutoff(config: PruningConfig) -> float | None:
+    """Return the share of hardest samples that CCS removes first, where ``--option cutoff=SHARE`` sets it."""
+    if "cutoff" not in get_selection_entry(config.selection).options:
+        return None
+    cutoff = parse_options((*config.option, *config.stage2_option)).get("cutoff")
+    if cutoff is not None and (type(cutoff) not in (int, float) or not 0 <= cutoff < 1):
+        raise UsageError(f"--option cutoff is {cutoff!r}: give a share from 0 to below 1, as in cutoff=0.3.")
+    return cutoff

@@ -23,6 +23,7 @@ from decentralized.attribution.if_variants import load_ekfac
 from decentralized.attribution.method import load_method
 from decentralized.data.display import as_plotted, describe_inputs
 from decentralized.scoring import own_methods, scoring_needs
+from decentralized.scoring.difficulty_scores import attach_learning
 from decentralized.scoring.method_limits import (
     can_follow_mixing,
     check_classes,
@@ -240,6 +241,7 @@ def open_finished_run(
     check_continuation(config, job)
     final = read_final_state(run_dir, job, summary)
     job.decisions.update(final.state.get("decisions", {}))
+    attach_learning(job, final.tensors)
     return FinishedRun(config, folder, run_dir, job, summary, final, digest_tensors(without_learning(final.tensors)))
 
 
@@ -338,6 +340,7 @@ def run_stage1(
     scoring_needs.check_score_files(config)
     if introduce:
         introduce(config, job)
+    scoring_needs.check_disk(job, run_dir)
     has_snapshots = scoring_needs.is_replayed(config, job) and has_room_for_states(job, run_dir)
     with within("stage 1"):
         return train(job, run_dir, snapshots=has_snapshots)

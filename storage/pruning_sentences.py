@@ -51,6 +51,7 @@ SHORT_METHODS = {
     "if": "IF",
     **OTHER_NAMES_OF_IF,
     "el2n": "EL2N",
+    "grand": "GraNd",
     "random_scores": "random scores",
     "noprune": "unchanged data",
     "drop": "wrong labels dropped",
@@ -90,11 +91,11 @@ REWEIGHTED = (
 COVER, INFLUENTIAL = "cover", "influential"  # the rules of triage, as records name them
 OF_TRIAGE = {
     COVER: "a representative subset of each class, as it does with small data, and preferred large absolute scores",
-    INFLUENTIAL: "the most influential samples of each class, after removing misclassified ones",
+    INFLUENTIAL: "the most influential samples, after removing the hardest ones",
 }
 OF_TRIAGE_WITH_RANDOM_SCORES = {
     COVER: "a representative subset of each class",
-    INFLUENTIAL: "random samples of each class, after removing misclassified ones",
+    INFLUENTIAL: "hard samples, partly at random, after removing the hardest ones",
 }
 SMALL_SHARE = 1 / 3  # up to here, grown samples are worth their cost
 
@@ -420,7 +421,8 @@ def has_joint_causes(record: Mapping[str, Any]) -> bool:
     """Return whether the pruning of a comparison could also gain with random scores."""
     selection = get_selection(record)
     is_scored = selection is not None and record["algorithm"] != RANDOM_SCORES and record.get("ratio") != 1
-    return is_scored and not get_selection_entry(selection).is_ranking
+    entry = get_selection_entry(selection)
+    return is_scored and not (entry.is_ranking or entry.ignores_scores)
 
 
 def advise_score_control(record: Mapping[str, Any], stage1: Path) -> str:

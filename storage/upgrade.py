@@ -63,6 +63,16 @@ def has_full_last_round(record: Mapping[str, Any]) -> bool:
     return is_older(record) and record["format"] <= 18
 
 
+def has_former_name(record: Mapping[str, Any]) -> bool:
+    """Return whether the version of an upgraded record left other settings out of a run's automatic name."""
+    return is_older(record) and record["format"] <= 19
+
+
+def has_former_selections(record: Mapping[str, Any]) -> bool:
+    """Return whether the version of an upgraded record pruned without a learning record."""
+    return is_older(record) and record["format"] <= 20
+
+
 def upgrade_settings(stored: Mapping[str, Any], run_format: int) -> Json:
     """Return the settings under which this version would make the same run."""
     settings = {name: value for name, value in stored.items() if name not in ("rules", "tensorboard", "model_A")}
@@ -72,9 +82,10 @@ def upgrade_settings(stored: Mapping[str, Any], run_format: int) -> Json:
         settings.setdefault("sample_rate", 8000)  # which now follows the files
     if re.fullmatch(OWN_DATA, str(stored.get("dataset_name"))):
         settings.setdefault("separate_tests", False)  # the run keeps its split
-    if stored.get("dataset_name") == "svhn":
+    if stored.get("dataset_name") == "svhn" and run_format <= 19:
         settings["photo_augment"] = "none"
-    if settings.get("model") == "resnet_quick" and get_reader_name(stored.get("dataset_name")) == "imagefolder":
+    is_of_files = get_reader_name(stored.get("dataset_name")) == "imagefolder"
+    if settings.get("model") == "resnet_quick" and is_of_files and run_format <= 19:
         settings["photo_augment"] = stored.get("photo_augment") or "shift_flip"  # which crops images with a direction
     settings.setdefault("winograd", False)
     if settings.get("model") in UNSCALED_NETWORKS or settings.get("model_B") in UNSCALED_NETWORKS:

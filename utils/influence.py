@@ -297,8 +297,8 @@ def score_by_dice(trajectory: Trajectory, options: Options, progress: Progress) 
 
 def estimate_dice_memory(options: Options) -> Memory:
     """Return the memory of DICE, which holds a state for each hop."""
-    if options.dice_hops == 1:
-        return Memory(4, 5)
+    if options.is_centred or options.dice_hops == 1:
+        return Memory(4, 5, has_snapshots=not options.is_centred)
     return Memory(4, 5 + options.dice_hops, has_hessians=True, remedy="fewer --dice_hops")
 
 
@@ -438,7 +438,7 @@ DELETE = Method(
     needs_steps=True,
     title="TracIn (delete)",
     limits=Limits(needs_short_training=True),
-    memory=lambda options: Memory(2, 3),
+    memory=lambda options: Memory(2, 3, has_snapshots=not options.is_centred),
 )
 
 

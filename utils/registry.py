@@ -305,15 +305,17 @@ INFLUENCE: dict[str, Any] = {  # a Method or a function (attribution/method.py)
     "delete": "decentralized.utils.influence:DELETE",
     "if": "decentralized.utils.influence:IF",
     "random": "decentralized.attribution.method:RANDOM",
-    "el2n": "decentralized.attribution.difficulty:EL2N",
-    "forgetting": "decentralized.attribution.difficulty:FORGETTING",
+    "el2n": "decentralized.scoring.difficulty_scores:EL2N",
+    "forgetting": "decentralized.scoring.difficulty_scores:FORGETTING",
+    "margin": "decentralized.scoring.difficulty_scores:MARGIN",
+    "grand": "decentralized.scoring.difficulty_scores:GRAND",
     "random_scores": "decentralized.attribution.method:RANDOM_SCORES",  # unlike random, they pass through the selection
     "kfac": "decentralized.scoring.kfac_scores:METHOD",
 }
 RANDOM_SCORES = "random_scores"
 EXACT_METHOD = "cascade"  # the default of explanations
 DEEP_METHOD = "kfac"  # it takes the place of the default where that is unreliable or impossible
-DIFFICULTIES = ("el2n", "forgetting")
+DIFFICULTIES = ("el2n", "forgetting", "margin", "grand")
 BASELINES = (*DIFFICULTIES, RANDOM_SCORES)  # they predict no retraining, so --methods leaves them out
 PRUNINGS = ChainMap({"noprune": None}, INFLUENCE)  # what --pruning_algorithm takes, later entries too
 OF_USERS = ("imagefolder", "audiofolder", "table", "text", "arrays")  # all other named data sets have published labels
@@ -333,6 +335,8 @@ class Selection(NamedTuple):
     has_harm_test: bool = False  # it gets those of the test of harm, and first removes the harmful samples
     reads: str = ""  # a further group of columns: pruning/choosing/sample_table.py
     ignores_sign: bool = False  # of the scores, except in the test of harm
+    ignores_scores: bool = False  # it is a baseline that reads other things
+    options: tuple[str, ...] = ()  # which --option may set
     is_ranking: bool = False  # it keeps the highest scores, so they must be reliable, and random ones are chance
     reassurance: str = ""  # what a verdict adds to a doubt about the scores
     count_trainings: str = ""  # if it trains to choose: (Stage1) -> what a share costs, in trainings like stage 1
@@ -341,8 +345,8 @@ class Selection(NamedTuple):
 SELECTION_RULES: dict[str, Any] = {  # a Selection, or a user's function (samples, count) -> ids
     "triage": Selection(
         "decentralized.pruning.rules.triage:keep_by_triage",
-        "removes harmful samples first, then wrong labels, then samples with scores near zero (if the data are small, "
-        "it keeps a representative subset in place of that last step)",
+        "removes harmful samples first, then wrong labels, then the hardest samples and those with scores near zero "
+        "(if the data are small, it keeps a representative subset in place of that last step)",
         needs_classes=True, has_global_scope=True, has_label_check=True, has_harm_test=True, ignores_sign=True,
     ),
     "cover": Selection(
@@ -367,7 +371,22 @@ SELECTION_RULES: dict[str, Any] = {  # a Selection, or a user's function (sample
     "ccs": Selection(
         "decentralized.pruning.rules.score_strata:keep_by_ccs",
         "each worker draws evenly from the range of its scores; at small shares, the hardest samples go first",
-        reads="mean margin",
+        reads="mean margin", options=("cutoff",),
+    ),
+    "dual": Selection(
+        "decentralized.pruning.rules.dual:keep_by_dual",
+        "each worker draws samples that were hard and uncertain early in the training; the scores have no say",
+        needs_classes=True, ignores_scores=True,
+    ),
+    "herding": Selection(
+        "decentralized.pruning.rules.geometry:keep_by_herding",
+        "each worker keeps samples whose mean features follow those of their class; the scores have no say",
+        needs_classes=True, ignores_scores=True,
+    ),
+    "kcenter": Selection(
+        "decentralized.pruning.rules.geometry:keep_by_k_center",
+        "each worker keeps samples whose features lie far apart; the scores have no say",
+        ignores_scores=True,
     ),
 }  # fmt: skip
 OWN_SELECTION = Selection("decentralized.pruning.rules.own_selection:keep_by_own_rule", meaning="")

@@ -48,15 +48,16 @@ class Learning(NamedTuple):
             forgotten_m=np.zeros(m, np.int32),
             is_right_m=np.zeros(m, bool),
             losses_mH=np.zeros((m, EARLY_DRAWS), np.float16),
-            errors_mE=np.zeros((m, len(ERROR_DRAWS)), np.float16),
+            errors_mE=np.zeros((m, len(ERROR_DRAWS)), np.float32),
         )
 
-    def add(self, places_d: np.ndarray, losses_d: np.ndarray, errors_d: np.ndarray, is_right_d: np.ndarray) -> None:
-        """Add draws, which are in the order of time. The result does not depend on how they are cut into calls."""
+    def add(self, places_d: np.ndarray, results_3d: np.ndarray) -> None:
+        """Add results of :func:`measure_draws`, in the order of time. How they are cut into calls changes no bit."""
         # 1. Put the draws of each sample side by side. These keys sort faster than a stable argsort.
         d = len(places_d)
         places_d, order_d = np.divmod(np.sort(places_d * d + np.arange(d)), d)
-        losses_d, errors_d, is_right_d = losses_d[order_d], errors_d[order_d], is_right_d[order_d]
+        losses_d, errors_d, hits_d = results_3d.take(order_d, axis=1)
+        is_right_d = hits_d > 0
         is_first_d = np.diff(places_d, prepend=-1) != 0
         is_last_d = np.roll(is_first_d, -1)
         firsts_d = np.maximum.accumulate(np.arange(d) * is_first_d)
@@ -75,6 +76,15 @@ class Learning(NamedTuple):
         for column, draw in enumerate(ERROR_DRAWS):
             chosen = early[earlier_d[early] == draw - 1]
             self.errors_mE[places_d[chosen], column] = errors_d[chosen]
+
+
+def measure_draws(outputs_dC: Tensor, labels_d: Tensor) -> Tensor:
+    """Return the loss, the norm of the error, and 1 for a right answer [3, d]."""
+    logs_dC = outputs_dC.log_softmax(1)
+    is_label_dC = labels_d[:, None] == torch.arange(logs_dC.shape[1], device=logs_dC.device)
+    losses_d = -logs_dC.gather(1, labels_d[:, None].long())[:, 0]
+    errors_d = (logs_dC.exp() - is_label_dC.to(logs_dC.dtype)).norm(dim=1)
+    return torch.stack([losses_d, errors_d, (logs_dC.argmax(1) == labels_d).to(logs_dC.dtype)])
 
 
 def read_learning(tensors: Mapping[str, Tensor]) -> Learning | None:
@@ -144,13 +154,8 @@ class Recorder:
     def _reduce_block(self) -> None:
         """Reduce the outputs to three numbers for a draw. Unused slots count too, since a shape may change the bits."""
         ids_d = self._ids_KRB.ravel()
-        labels_d1 = self._targets_n[send(torch.from_numpy(ids_d.clip(min=0)), self._targets_n.device)].long()[:, None]
-        logs_dC = self._outputs_KRBC.flatten(0, 2).log_softmax(1)
-        is_label_dC = labels_d1 == torch.arange(logs_dC.shape[1], device=logs_dC.device)
-        losses_d = -logs_dC.gather(1, labels_d1)[:, 0]
-        errors_d = (logs_dC.exp() - is_label_dC.float()).norm(dim=1)
-        is_right_d = logs_dC.argmax(1) == labels_d1[:, 0]
-        self._waiting.append((self._place_n[ids_d], torch.stack([losses_d, errors_d, is_right_d.float()])))
+        labels_d = self._targets_n[send(torch.from_numpy(ids_d.clip(min=0)), self._targets_n.device)]
+        self._waiting.append((self._place_n[ids_d], measure_draws(self._outputs_KRBC.flatten(0, 2), labels_d)))
         self._start_block()
 
     def _start_block(self) -> None:
@@ -159,9 +164,9 @@ class Recorder:
 
     def _fetch(self) -> None:
         """Add the waiting draws to the record, except those of a worker whose outputs are no longer finite."""
-        for places_d, results_3d in self._waiting:
-            losses_d, errors_d, is_right_d = results_3d.cpu().numpy()
-            drawn = np.flatnonzero((places_d != PADDING) & np.isfinite(losses_d))
+        for places_d, on_device in self._waiting:
+            results_3d = on_device.cpu().numpy()
+            drawn = np.flatnonzero((places_d != PADDING) & np.isfinite(results_3d[0]))
             if len(drawn):
-                self._learning.add(places_d[drawn], losses_d[drawn], errors_d[drawn], is_right_d[drawn] > 0)
+                self._learning.add(places_d[drawn], results_3d.take(drawn, axis=1))
         self._waiting.clear()

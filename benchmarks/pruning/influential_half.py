@@ -3,9 +3,11 @@
     python -m benchmarks.pruning.influential_half --cifar FOLDER --settings all            all of CIFAR-10, for 9 hours
     python -m benchmarks.pruning.influential_half --cifar FOLDER --settings worst --seeds 101
     python -m benchmarks.pruning.influential_half --data FOLDER --settings short_cifar100 rivals_cifar100
+    python -m benchmarks.pruning.influential_half --data FOLDER --settings memorized_cifar100 baselines_cifar100
 
 Settings and seeds can run side by side. Stage 2 starts anew, with the steps of stage 1 unless a row says otherwise.
-"Margin" gives triage one minus the margin in place of IF's sizes.
+After a training that memorizes, it has a quarter of them. The method "record" gives all samples the same score, so that
+the learning record decides alone. For Fashion-MNIST, FOLDER also has its four files.
 """
 
 from __future__ import annotations
@@ -19,26 +21,21 @@ from statistics import fmean
 from typing import NamedTuple
 from unittest import mock
 
-import torch
-
 from decentralized.benchmarks.cifar_arrays import VAL_FRACTION, register_archives, register_images
 from decentralized.benchmarks.harness import OwnOptions, Report, benchmark, option
 from decentralized.benchmarks.learning.four_data_sets import offer_data_set
-from decentralized.benchmarks.pruning.against_chance import retrain
+from decentralized.benchmarks.pruning.memorizing import WIDE, offer_features, score_alike
 from decentralized.benchmarks.stored_results import load_result
 from decentralized.benchmarks.tables import Table
-from decentralized.labels.label_check import find_margins
-from decentralized.labels.record_store import load_record
-from decentralized.pruning.choosing.kept_samples import select_kept_samples
 from decentralized.pruning.jobs.prune import run_stage2
 from decentralized.scoring.stage1 import Stage1, open_stage1
 from decentralized.storage.pruning_sentences import format_share
 from decentralized.utils.config.parser import parse
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.errors import UsageError
-from decentralized.utils.registry import DATASETS, RANDOM_SCORES
+from decentralized.utils.registry import DATASETS, INFLUENCE, RANDOM_SCORES
 
-ALL, MARGIN = "noprune", "margin"
+ALL, MARGIN, RECORD = "noprune", "margin", "record"
 SEEDS = (101, 102, 103)  # which have chosen nothing
 IMAGES = 12_000  # of a part of CIFAR
 
@@ -61,7 +58,8 @@ class Choice(NamedTuple):
 class Setting(NamedTuple):
     """Describe a stage 1, and what follows it.
 
-    ``data``: "whole", a part of CIFAR, one of the design's four data sets, or empty for the digits."""
+    ``data``: "whole", a part of CIFAR, one of the design's four data sets, its features, "fashionmnist", or empty
+    for the digits."""
 
     data: str
     flags: str
@@ -95,6 +93,24 @@ for data, (share, training) in OF_DESIGN.items():
     rivals = tuple(Choice(method, share) for method in ("dice", "delete", RANDOM_SCORES, MARGIN))
     SETTINGS[f"short_{data}"] = Setting(data, training, by_if, seeds=3)
     SETTINGS[f"rivals_{data}"] = Setting(data, training, rivals, seeds=1, run=f"short_{data}")
+MLP = f"--model {WIDE} --batch_size 64 --lr 0.1 --wd 0.00005 --augment none"
+OF_FEATURES = f"{MLP} --epochs 40 --stage2_epochs 10 --val_fraction 0.04"
+OF_FASHION = f"{MLP} --epochs 80 --stage2_epochs 20 --val_fraction 0.02 --image_size 14 --max_train 34000"
+CNN = "--model cnn_quick --epochs 14 --stage2_epochs 3.5 --val_fraction 0.01 --max_train 16000"
+MEMORIZING = {  # the data, the training and the shares
+    "fashion": ("fashionmnist", OF_FASHION, (0.5, 0.25, 0.1)),
+    "cifar10": ("features_cifar10", f"{OF_FEATURES} --max_train 28000", (0.5, 0.25, 0.1)),
+    "cifar100": ("features_cifar100", OF_FEATURES, (0.5, 0.25)),
+    "tinyimagenet": ("features_tinyimagenet", OF_FEATURES, (0.5, 0.25)),
+    "cnn_cifar10": ("cifar10", CNN, (0.5, 0.2)),
+    "cnn_svhn": ("svhn", CNN, (0.5, 0.2)),
+}
+BASELINES = (("dice", None), ("delete", None), (RECORD, None), (RANDOM_SCORES, "dual"), ("el2n", "ccs"))
+for name, (data, training, shares) in MEMORIZING.items():
+    by_if = tuple(Choice(method, share) for share in shares for method in ("if", "random"))
+    rivals = tuple(Choice(method, share, selection) for share in shares for method, selection in BASELINES)
+    SETTINGS[f"memorized_{name}"] = Setting(data, training, by_if, seeds=3)
+    SETTINGS[f"baselines_{name}"] = Setting(data, training, rivals, seeds=1, run=f"memorized_{name}")
 
 
 class Options(OwnOptions):
@@ -127,7 +143,7 @@ def measure_seed(options: Options, name: str, seed: int, choices: list[Choice]) 
     words = f"{setting.flags} --seed {seed} --pruning_algorithm if --threads 1 --resume --quiet --no-plots".split()
     words += ["--results_dir", options.results_dir, "--run_name", run_name]
     accuracies = {}
-    with offer_data(options, setting) as data_flags:
+    with offer_data(options, setting) as data_flags, mock.patch.dict(INFLUENCE, {RECORD: score_alike}):
         open_run = cache(lambda: open_stage1(parse(PruningConfig, [*words, *data_flags], "")))
         for choice in choices:
             key = f"{choice.name} {choice.share:g}".replace(",", "").replace(" ", "_")
@@ -148,6 +164,10 @@ def offer_data(options: Options, setting: Setting) -> Iterator[list[str]]:
     elif setting.data in OF_DESIGN:
         with offer_data_set(options.data, setting.data) as flags:
             yield flags
+    elif setting.data.startswith("features_"):
+        yield offer_features(options.data, setting.data.removeprefix("features_"), Path(options.results_dir))
+    elif setting.data == "fashionmnist":
+        yield ["--dataset_name", setting.data, "--dataset_path", options.data]
     elif setting.data.startswith("cifar"):
         with mock.patch.dict(DATASETS):
             register_images(options.cifar, setting.data, range(IMAGES), range(10_000))
@@ -161,15 +181,12 @@ def measure_choice(open_run: Callable[[], Stage1], choice: Choice) -> float:
     stage1 = open_run()
     if choice == Choice(ALL, 1.0):
         return stage1.summary["test_accuracy"]
-    if choice.method == MARGIN:
-        margins_n = torch.from_numpy(find_margins(load_record(stage1, is_pruning=True))[0])
-        return retrain(stage1, select_kept_samples(stage1, "el2n", choice.share, scores_n=1 - margins_n))
     config = dataclasses.replace(
         stage1.config,
         pruning_algorithm=choice.method,
         train_ratio=choice.share,
         selection=choice.selection,
-        stage2_epochs=stage1.config.epochs / 2 if choice.has_half_of_steps else None,
+        stage2_epochs=stage1.config.epochs / 2 if choice.has_half_of_steps else stage1.config.stage2_epochs,
     )
     summary, _ = run_stage2(dataclasses.replace(stage1, config=config), choice.method, choice.share, reuse=True)
     return summary["test_accuracy"]

@@ -33,7 +33,7 @@ from decentralized.peers.agreement.common_columns import NEW_TEAM, agree_on_colu
 from decentralized.peers.agreement.own_samples import OwnSamples
 from decentralized.peers.agreement.slips import check_truth_words, compare_medians, compare_words
 from decentralized.peers.exchange.pools import Disagreement, Pool
-from decentralized.peers.upgrade import is_older_team, restore_reading
+from decentralized.peers.upgrade import has_further_exchanges, restore_reading
 from decentralized.storage.checked_json import Count, Positive
 from decentralized.training.core.image_size import resize_arrays
 from decentralized.utils.config.augmentation import may_augment_photos
@@ -91,7 +91,7 @@ def agree_on_samples(own: Sequence[OwnSamples], pool: Pool, classes: Sequence[st
     corrections = [part.corrections for part in own]
     if isinstance(parts[0].task, Regression):
         parts = agree_on_values(parts, [part.used_ids for part in own], outlines, pool, is_bounded=is_table)
-        if is_table and not is_older_team(pool.team_format):
+        if is_table and has_further_exchanges(pool.team_format):
             parts = agree_on_linear_features(parts, [part.used_ids for part in own], pool)
         return Agreement(parts, corrections, mean_C, std_C, outlines)
 

@@ -31,7 +31,7 @@ from decentralized.peers.exchange.post import SCORE
 from decentralized.peers.learning.own_rounds import count_rounds
 from decentralized.peers.learning.team_job import TeamJob
 from decentralized.peers.learning.team_ridge import add_sums, differentiate_together
-from decentralized.peers.upgrade import is_older_team
+from decentralized.peers.upgrade import has_further_exchanges
 from decentralized.scoring.recorded_run import RecordedRun
 from decentralized.storage.tensor_files import Unfinished
 from decentralized.training.protocols import load_protocol
@@ -135,7 +135,7 @@ def score_own_samples(
         pool.enter(SCORE, 1)
     else:
         trajectory = open_trajectory(job, fleet, stage)
-        if not is_older_team(pool.team_format):  # its owners do not send this count
+        if has_further_exchanges(pool.team_format):  # older owners do not send this count
             check_second_derivatives(trajectory, fleet.rows_RD, pool)
         is_masked = isinstance(fleet, MaskedFleet | MaskedPeerFleet)  # words would round small adjoints to zero
         scale = math.ldexp(1.0, ADJOINT_BITS - norm_exponent) if is_masked else 1.0

@@ -30,15 +30,16 @@ from decentralized.peers.learning.own_results import pool_recognized, prepare_ow
 from decentralized.peers.pruning.pruning_request import Pruning
 from decentralized.peers.pruning.team_influence import TeamInfluence
 from decentralized.peers.upgrade import list_share_notes, sums_further_checks
-from decentralized.pruning.choosing.sample_table import add_check, add_harm, add_sizes, tabulate_scores
+from decentralized.pruning.choosing.sample_table import add_check, add_harm, add_sizes, needs_sizes, tabulate_scores
 from decentralized.pruning.choosing.stored_harm import describe_few_steps
 from decentralized.pruning.rules import triage
-from decentralized.pruning.rules.influential import Demand
 from decentralized.pruning.rules.request import Request, list_kept, select
+from decentralized.scoring.difficulty_scores import attach_learning
 from decentralized.scoring.recorded_run import RecordedRun
 from decentralized.storage.checked_json import Count, Key
 from decentralized.storage.pruning_sentences import describe_triage, format_share
 from decentralized.training.core.prepared_job import Job
+from decentralized.training.storage import stored_learning
 from decentralized.training.trainer import Trainer
 from decentralized.utils.errors import UsageError, show_text
 from decentralized.utils.registry import AUTO, AUTO_SELECTION, Share
@@ -122,11 +123,11 @@ def select_own_samples(
 
     # 4. The table of the own samples goes to the simulation's selection.
     share: Share = AUTO if pruning.share == AUTO else float(pruning.share)
-    demand = Demand(share, influence.team_size, task.num_outputs)
     samples = tabulate_scores(job, job.train_ids, pool.post.me, scores_m)
     samples = add_harm(add_check(samples, record), record, pruning.method)
-    of_stage1 = dataclasses.replace(record, run=run)  # a judge's record has other models
-    samples = add_sizes(samples, of_stage1, pruning.method, demand, lambda: influence.sizes_m)
+    if needs_sizes(record, share, influence.team_size):
+        attach_learning(job, stored_learning.fetch(stage1.fleet))
+        samples = add_sizes(samples, run, pruning.method, lambda: influence.sizes_m)
     request = Request(
         samples,
         share,

@@ -16,6 +16,7 @@ import pandas as pd
 import torch
 from torch import Tensor
 
+from decentralized.data.core.file_search import listed
 from decentralized.labels.label_listing import describe_removal, list_caveats
 from decentralized.labels.pruning_doubts import suspect_labels
 from decentralized.labels.record_store import load_record, store_harm
@@ -27,17 +28,22 @@ from decentralized.pruning.choosing.ties import describe_ties
 from decentralized.pruning.rules.kept_counts import check_share, describe_true_share
 from decentralized.pruning.rules.request import list_kept, select
 from decentralized.pruning.rules.triage import find_sound
+from decentralized.pruning.stage2.folders import has_other_settings, name_pruning_folder
 from decentralized.pruning.stage2.stage2_plan import draw_as_many
 from decentralized.pruning.stage2.stage2_record import Origin, Stage2, count_steps_and_folds, find_controlled_method
 from decentralized.pruning.stage2.stage2_settings import configure_stage2
 from decentralized.scoring.score_cache import load_pruning_scores
 from decentralized.scoring.selections import label_selection
 from decentralized.scoring.stage1 import Stage1
+from decentralized.storage.folder_reader import RunFolder
 from decentralized.storage.pruning_sentences import format_share
+from decentralized.storage.run_files import read_partition
 from decentralized.storage.stopwatch import CHOOSING, count_time
+from decentralized.storage.upgrade import has_former_selections, read_run_config
 from decentralized.training.setup.build import build
+from decentralized.utils.errors import show_text
 from decentralized.utils.process.progress import say_once, within
-from decentralized.utils.registry import AUTO, AUTO_SELECTION, Share, get_selection_entry
+from decentralized.utils.registry import AUTO, AUTO_SELECTION, INFLUENCE, Share, get_selection_entry, is_of_user
 from decentralized.utils.wording import count_noun
 
 
@@ -56,12 +62,16 @@ def select_kept_samples(stage1: Stage1, method: str, ratio: Share, scores_n: Ten
     selection = "top" if method == "random" else stage1.choose_selection(ratio)
     if ratio == AUTO and method == "random":
         return complete_batches(stage1, keep_as_many(stage1, scores_n), selection, scores_n)
+    if (former_ids := read_former_choice(stage1, method, ratio)) is not None:
+        return former_ids
     table = prune_in_steps(stage1, method, ratio, selection, scores_n)
     ids = complete_batches(stage1, torch.from_numpy(list_kept(table)), selection, scores_n)
     if method != "random":
         store_table(stage1, stage1.label(method), label_selection(selection), ids, table)
     if ratio != AUTO and (true_share := describe_true_share(ratio, len(ids), len(stage1.job.train_ids))):
         say_once(true_share)
+    if selection == AUTO_SELECTION and (emptied := describe_emptied_classes(stage1, table)):
+        say_once(emptied)
     if get_selection_entry(selection).has_label_check:
         harmful, wrong = list_unsound(stage1, method, selection, scores_n)
         if len(harmful) or len(wrong):
@@ -70,6 +80,29 @@ def select_kept_samples(stage1: Stage1, method: str, ratio: Share, scores_n: Ten
         for caveat in list_caveats(load_record(stage1, is_pruning=True)):
             say_once(caveat)
     return ids
+
+
+def read_former_choice(stage1: Stage1, method: str, ratio: Share) -> Tensor | None:
+    """Return the samples of this pruning if an older version has begun it by a rule that has changed since."""
+    if stage1.config.overwrite or method == "random" or is_of_user(INFLUENCE, method):
+        return None
+    stage = RunFolder(name_pruning_folder(stage1, Origin(method, ratio))[1])
+    if not stage.has_run or not has_former_selections(read_run_config(stage.config_path)):
+        return None
+    stored = stage.read_setup()["pruning"] or {}
+    is_changed = ratio != AUTO and stored.get("selection") == AUTO_SELECTION  # stored scores keep the others alike
+    if not is_changed or stored.get("stage1") != stage1.final_state or has_other_settings(stage1.config, stage.path):
+        return None
+    return torch.from_numpy(np.sort(np.concatenate(read_partition(stage.path))))
+
+
+def describe_emptied_classes(stage1: Stage1, table: pd.DataFrame) -> str:
+    """Return a line on the classes of which no sample stays; empty if there are none."""
+    labels = np.setdiff1d(table.label[table.has_weight], table.label[table.is_kept])
+    names = [show_text(stage1.job.dataset.task.names[label]) for label in labels]
+    if not names:
+        return ""
+    return f"the workers keep too few samples for all classes, so these get none: {listed(names, most=5)}"
 
 
 def prune_in_steps(stage1: Stage1, method: str, ratio: Share, selection: str, scores_n: Tensor) -> pd.DataFrame:

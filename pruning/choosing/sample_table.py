@@ -6,7 +6,7 @@ Each step adds its columns. A selection's line in utils/registry.py says which s
     score        score: positive where a sample helps
     harm test    is_harmful, is_helpful; for IF and kfac also the mean influence on the folds, and its influence_error
     label check  is_wrong, doubt (the probability of that), margin (the label's probability minus the likeliest other)
-    large data   size (of the influence), early_margin (without what a long training has memorized)
+    large data   size (of the influence), learned (the label's mean probability in training), validation_error
     errors       under the worker's own model: error, probability (of the label), rival_lead (of the likeliest class)
                  from the label check: suspicion (the order of the wrong labels), is_contradicted, is_memorized
     mean margin  mean_margin (over the training)
@@ -26,17 +26,19 @@ import pandas as pd
 import torch
 from torch import Tensor
 
-from decentralized.labels.label_check import find_margins
+from decentralized.labels.checked_run import CheckedRun, prepare_check
 from decentralized.labels.margins import load_margins
 from decentralized.labels.pruning_doubts import find_contradicted, find_memorized, suspect_labels
 from decentralized.labels.record_store import load_record
 from decentralized.labels.sample_record import SampleRecord
 from decentralized.pruning.choosing import short_trainings
+from decentralized.pruning.choosing.learned_samples import measure_learned, tabulate_record
 from decentralized.pruning.choosing.lone_samples import add_second_samples
 from decentralized.pruning.choosing.stored_harm import has_folds, load_fold_statistics, record_harm
 from decentralized.pruning.choosing.stored_tables import remember_array
-from decentralized.pruning.rules.influential import Demand, is_large
+from decentralized.pruning.rules.influential import is_large
 from decentralized.pruning.rules.request import Request, ShortTrainings, list_kept
+from decentralized.scoring.selections import read_cutoff
 from decentralized.scoring.stage1 import Stage1
 from decentralized.storage.pruning_sentences import COVER, INFLUENTIAL, UNSCORED
 from decentralized.training.core.new_labels import view_labels
@@ -81,6 +83,8 @@ def make_request(
         classes=data.task.num_outputs,
         targets_mC=targets_mC,
         features=lambda: embed_final(scored)[0],
+        record=lambda: tabulate_record(prepare_check(stage1)),
+        cutoff=read_cutoff(config),
         trainings=trainings,
         remember=partial(remember_array, stage1, scored.final_state, samples),
     )
@@ -114,20 +118,18 @@ def add_harm(samples: pd.DataFrame, record: SampleRecord, method: str) -> pd.Dat
 
 
 def add_sizes(
-    samples: pd.DataFrame,
-    record: SampleRecord,
-    method: str,
-    demand: Demand,
-    read_fold_sizes: Callable[[], pd.Series | np.ndarray | None],
+    samples: pd.DataFrame, run: CheckedRun, method: str, read_fold_sizes: Callable[[], pd.Series | np.ndarray | None]
 ) -> pd.DataFrame:
-    """Return the table with what triage ranks large data by. The margins are those of stage 1, and never a judge's."""
-    if not is_large(demand) or record.failure:
-        return samples
+    """Return the table with what triage ranks large data by. Too few validation samples give IF no sizes."""
     sizes_m = read_fold_sizes() if has_folds(method) else samples.score.abs()
     if sizes_m is None:
         return samples
-    final_n, early_n = record.run.job.once("both margins", lambda: find_margins(record))
-    return samples.assign(size=sizes_m, margin=final_n[samples.index], early_margin=early_n[samples.index])
+    return samples.assign(size=sizes_m).join(run.job.once("learned", lambda: measure_learned(run)))
+
+
+def needs_sizes(record: SampleRecord, share: Share, samples: int) -> bool:
+    """Return whether triage ranks by influence. What fails a label check would fail the pass for this too."""
+    return share != AUTO and is_large(samples) and not record.failure
 
 
 # ---- the further columns of a simulation -----------------------------------------------------------------------------
@@ -141,13 +143,9 @@ def add_tested_harm(
     samples = add_harm(samples, record, stage1.label(method))
     if has_folds(method) and (samples.is_harmful | samples.is_helpful).any():
         samples = samples.join(load_fold_statistics(scored, method).drop(columns="size", errors="ignore"))
-    demand = describe_demand(stage1, share)
-    return add_sizes(samples, record, method, demand, lambda: load_fold_statistics(scored, method).get("size"))
-
-
-def describe_demand(stage1: Stage1, share: Share) -> Demand:
-    """Return how many samples this share of a run is."""
-    return Demand(share, len(stage1.job.train_ids), stage1.job.dataset.task.num_outputs)
+    if not needs_sizes(record, share, len(stage1.job.train_ids)):
+        return samples
+    return add_sizes(samples, prepare_check(stage1), method, lambda: load_fold_statistics(scored, method).get("size"))
 
 
 def list_rules(stage1: Stage1, methods: Iterable[str], shares: Iterable[Share]) -> dict[str, dict[str, list[float]]]:
@@ -162,7 +160,7 @@ def list_rules(stage1: Stage1, methods: Iterable[str], shares: Iterable[Share]) 
 
 def name_rule(stage1: Stage1, method: str, share: float) -> str:
     """Return the rule by which triage chooses among the sound samples."""
-    if not is_large(describe_demand(stage1, share)) or load_record(stage1, is_pruning=True).failure:
+    if not needs_sizes(load_record(stage1, is_pruning=True), share, len(stage1.job.train_ids)):
         return COVER
     return COVER if has_folds(method) and "size" not in load_fold_statistics(stage1, method) else INFLUENTIAL
 

@@ -206,5 +206,5 @@ def describe_few_steps(steps: int, remedy: str) -> list[str]:
 
 
 def has_sign(method: str) -> bool:
-    """Return whether the scores of a method tell harm from help. EL2N and forgetting do not."""
+    """Return whether the scores of a method tell harm from help. Those of difficulty do not."""
     return not (method in DIFFICULTIES and is_baseline(method))

@@ -2,9 +2,10 @@
 
 Each is one file, which its line in utils/registry.py names. These files serve them:
 
-    request.py      what a selection gets and returns
-    influential.py  triage's rule for large data
-    kept_counts.py  how many samples each worker keeps
-    quotas.py       how classes and workers share the kept places
-    additions.py    which samples a worker adds under --selection grow
+    request.py        what a selection gets and returns
+    influential.py    triage's rule for large data
+    last_of_class.py  how triage keeps a sample of every class
+    kept_counts.py    how many samples each worker keeps
+    quotas.py         how classes and workers share the kept places
+    additions.py      which samples a worker adds under --selection grow
 """

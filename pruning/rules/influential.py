@@ -1,45 +1,28 @@
-"""The rule of triage for large data: skip what stage 1 has not learned, and keep the most influential of the rest.
+"""The rule of triage for large data: skip the hardest samples, and keep the most influential of the rest.
 
-A model that has learned a sample well is hardly changed by it, so such samples can go. The samples that it has not
-learned are the most influential of all. If all of them stayed, they would outweigh the others, and the new model would
-fit the exceptions. So they are thinned more than the data as a whole, and all go if labels are noisy. Fewer data leave
-more samples misclassified, so the cut grows as the data shrink.
+A model that has learned a sample quickly is hardly changed by it, so such samples can go. The samples that it has
+learned last are the most influential of all. But they are exceptions, and a model that gets few samples cannot afford
+them. The final model cannot tell which they are, because a long training memorizes them all. So the learning record
+decides (workers/learning_record.py).
 
-On large data, this rule beat a cover by up to 2.4 points, and trailed it by 0.3 at worst. On small data, it lost up to
-2.9 points.
-
-Legend: k samples that compete for places, b of one class.
+Legend: k samples that compete for places, m samples, G folds of the validation set.
 """
 
 from __future__ import annotations
 
-from typing import NamedTuple
-
 import numpy as np
+import pandas as pd
+from scipy.stats import rankdata
 
-from decentralized.utils.registry import AUTO, Share
+from decentralized.pruning.rules.quotas import QUOTA, RARE
 
-FEWEST_KEPT = 5000  # samples; with fewer, or with fewer
-FEWEST_OF_CLASS = 400  # in the mean class, a cover is better
-# With half of CIFAR-10 kept, skipping 20, 55 and 75 % of the misclassified images gave 85.3, 87.0 and 87.4 %.
-CUT_FACTOR = 1.5  # the skipped share of the misclassified samples, over the removed share of all samples
-NOISY = 0.03  # the estimated share of wrong labels, from which all misclassified samples are skipped
-
-
-class Demand(NamedTuple):
-    """Say how many samples a pruning keeps. An owner knows all of this without a further message."""
-
-    share: Share
-    samples: int  # of all workers, before the pruning
-    classes: int
+FEWEST_SAMPLES = 5000  # of all workers, before the pruning; of fewer, a cover is better
+ERROR_GROWTH = 0.4  # a model's error is taken to grow as its share of the samples to the power of minus this
 
 
-def is_large(demand: Demand) -> bool:
-    """Return whether triage keeps the influential samples. Otherwise it keeps a cover."""
-    if demand.share == AUTO:
-        return False
-    kept = demand.share * demand.samples
-    return kept >= FEWEST_KEPT and kept / demand.classes >= FEWEST_OF_CLASS
+def is_large(samples: int) -> bool:
+    """Return whether triage keeps the influential ones of so many samples. Otherwise it keeps a cover."""
+    return samples >= FEWEST_SAMPLES
 
 
 def measure_sizes(influences_mG: np.ndarray) -> np.ndarray:
@@ -47,29 +30,32 @@ def measure_sizes(influences_mG: np.ndarray) -> np.ndarray:
     return np.sqrt(np.square(influences_mG).mean(1))
 
 
-def choose_skipped_share(kept_share: float, noise: float) -> float:
-    """Return which share of the misclassified samples is skipped. ``noise``: the estimated share of wrong labels."""
-    return min(1, max(CUT_FACTOR * (1 - kept_share), noise / NOISY))
+def choose_skipped_share(kept_share: float, validation_error: float) -> float:
+    """Return which share of the samples is skipped: the removed share, times the error to expect of the new model."""
+    return (1 - kept_share) * min(1, validation_error * kept_share**-ERROR_GROWTH)
 
 
-def choose_margins(final_k: np.ndarray, early_k: np.ndarray, noise: float) -> np.ndarray:
-    """Return the margins [k] that decide. What is learned late is hard in clean data, and wrong in noisy data."""
-    return final_k + min(1, noise / NOISY) * (early_k - final_k)
+def order_samples(samples: pd.DataFrame, kept_share: float) -> np.ndarray:
+    """Return the order [k] in which samples are kept, whatever their class. Skipped ones come last, the easiest first.
+
+    The others go by the sum of two ranks: of their size, and of how slowly they were learned."""
+    learned_k = samples.learned.to_numpy()
+    hardest = np.argsort(learned_k, kind="stable")
+    hardest = hardest[~samples.is_helpful.to_numpy()[hardest]]
+    skipped = round(len(samples) * choose_skipped_share(kept_share, samples.validation_error.iloc[0]))
+    is_skipped_k = np.zeros(len(samples), bool)
+    is_skipped_k[hardest[:skipped]] = True
+    ranks_k = rankdata(samples["size"]) + rankdata(-learned_k)
+    return np.lexsort((np.where(is_skipped_k, -learned_k, -ranks_k), is_skipped_k))
 
 
-def find_skipped(margins_k: np.ndarray, is_spared_k: np.ndarray, skipped_share: float) -> np.ndarray:
-    """Return which samples [k] are skipped: this share of the misclassified ones, from the lowest margin on."""
-    misclassified = np.flatnonzero((margins_k <= 0) & ~is_spared_k)
-    lowest = misclassified[np.argsort(margins_k[misclassified], kind="stable")]
-    is_skipped_k = np.zeros(len(margins_k), bool)
-    is_skipped_k[lowest[: round(skipped_share * len(lowest))]] = True
-    return is_skipped_k
-
-
-def order_class(sizes_b: np.ndarray, margins_b: np.ndarray, is_skipped_b: np.ndarray) -> np.ndarray:
-    """Return the order [b] in which a class keeps its samples: the largest sizes, and last the skipped samples.
-
-    Those stay in their class, so that a class which stage 1 has not learned keeps its share. Margins break ties: a
-    class without validation samples has no influence."""
-    keys_b = np.where(is_skipped_b, -margins_b, -sizes_b)
-    return np.lexsort((margins_b, keys_b, is_skipped_b))
+def place_in_order(labels_k: pd.Series, offsets_k: float | np.ndarray, kept_share: float) -> np.ndarray:
+    """Return the places [k] in [0, 1) of ordered samples. First each class gets a part of its share, and a rare one all
+    of it. The classes then compete by the order. ``offsets_k``: how each sample's class is rounded."""
+    classes = labels_k.groupby(labels_k)
+    sizes_k = classes.transform("size").to_numpy()
+    earlier_k = (classes.cumcount().to_numpy() + offsets_k) / sizes_k  # the share of its class before a sample
+    is_rare_k = sizes_k * classes.ngroups < RARE * len(labels_k)
+    is_reserved_k = earlier_k < kept_share * np.where(is_rare_k, 1, QUOTA)
+    keys_k = np.where(is_reserved_k, earlier_k - 1, np.arange(len(labels_k)))
+    return (rankdata(keys_k, "ordinal") - 0.5) / len(labels_k)

@@ -1,10 +1,11 @@
 """``--selection FILE.py:FUNCTION``: call a user's rule for each worker, and check what it returns.
 
-Legend: k samples of a worker.
+Legend: m training samples, k samples of a worker, F features.
 """
 
 from __future__ import annotations
 
+import inspect
 import reprlib
 from typing import Any
 
@@ -27,10 +28,18 @@ def call_rule(request: Request) -> np.ndarray:
     """Return the ids that the rule keeps of all workers."""
     rule = load(SELECTION_RULES, request.selection, "selection")
     counts_N = request.counts_N.tolist()
+    parameters = inspect.signature(rule).parameters
+    features_mF = request.read_features() if "features" in parameters else None
+    record = request.read_record() if "record" in parameters else None
     kept = []
     for worker, samples in request.samples[["score", "label", "worker"]].sort_index().groupby("worker"):
         offered_k, count = samples.index.to_numpy(copy=True), counts_N[worker]
-        result = rule(samples.copy(), count)
+        further: dict[str, Any] = {}
+        if features_mF is not None:
+            further["features"] = features_mF[request.samples.index.get_indexer(offered_k)]
+        if record is not None:
+            further["record"] = record.loc[offered_k]
+        result = rule(samples.copy(), count, **further)
         try:
             kept.append(read_ids(result, offered_k, count))
         except (TypeError, ValueError) as error:

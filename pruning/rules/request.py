@@ -43,6 +43,8 @@ class Request:
     classes: int = 1
     targets_mC: np.ndarray | None = None  # of regression and multi-label tasks
     features: Callable[[], np.ndarray] | None = None  # computes the inputs [m, F] of the last layer
+    record: Callable[[], pd.DataFrame] | None = None  # computes the columns of the learning record, by id
+    cutoff: float | None = None  # of CCS, where the user has set it
     trainings: ShortTrainings | None = None
     # Returns a costly array by its name, and may store it. The name must say all that it needs beyond the table.
     remember: Callable[[str, Callable[[], np.ndarray]], np.ndarray] = lambda name, compute: compute()
@@ -62,6 +64,11 @@ class Request:
         """Return the features [m, F] of the samples."""
         assert self.features is not None
         return self.features()
+
+    def read_record(self) -> pd.DataFrame:
+        """Return how stage 1 has learned the samples, in the order of the table."""
+        assert self.record is not None
+        return self.record().loc[self.samples.index]
 
     def list_shards(self) -> dict[int, np.ndarray]:
         """Return the rows of each worker."""

@@ -20,16 +20,18 @@ from decentralized.utils.random import numpy_rng
 STRATA = 50  # as in the paper
 # The share of hardest samples that goes first, by the kept share. The paper tunes it for each data set, and its authors
 # use 0.3 for a tenth of CIFAR-10. Here it is fixed, so that no test sample has a say.
+# --option cutoff=SHARE sets it.
 CUTOFFS = {0.1: 0.3, 0.2: 0.1, 0.3: 0.1, 0.5: 0.0}
 
 
 def keep_by_ccs(request: Request) -> pd.DataFrame:
     """Keep an even draw from the strata of the scores."""
     samples, shards = request.samples, request.list_shards()
-    has_margins = "mean_margin" in samples and choose_cutoff(request.ratio) > 0
+    cutoff = choose_cutoff(request.ratio) if request.cutoff is None else request.cutoff
+    has_margins = "mean_margin" in samples and cutoff > 0
     margins_m = samples.mean_margin.to_numpy() if has_margins else None
     counts = request.counts_N[list(shards)].tolist()
-    rows = keep_strata(shards.values(), counts, samples.score.to_numpy(), request.seed, margins_m)
+    rows = keep_strata(shards.values(), counts, samples.score.to_numpy(), request.seed, margins_m, request.cutoff)
     return request.keep(np.isin(np.arange(len(samples)), rows))
 
 
@@ -45,7 +47,7 @@ def keep_strata(
         if margins_m is None:
             rows_k = generator.permutation(shard_k)  # so that ties fall at random
             by_size_k = rows_k[np.argsort(np.abs(scores_m[rows_k]), kind="stable")]
-            easy = by_size_k[: len(shard_k) - int(hard_share * len(shard_k))]
+            easy = by_size_k[: max(count, len(shard_k) - int(hard_share * len(shard_k)))]
             kept.append(easy[draw_from_strata(scores_m[easy], count, generator)])
         else:
             kept.append(shard_k[draw_evenly(margins_m[shard_k], count, hard_share, generator, scores_m[shard_k])])

@@ -1,11 +1,11 @@
 """The default selection of a classifier: an order of all samples, of which a share keeps the beginning.
 
-Harmful samples go first, and then the labels that the check calls wrong. Each class of each worker keeps the same share
-of the rest. Of large data, these are its influential samples (influential.py).
+Harmful samples go first, and then the labels that the check calls wrong. Of the rest of large data, the influential
+samples stay, except the hardest ones (influential.py).
 
-Of small data they are a cover, whose order is the same for all shares: the next sample to stay is the one that most
-lowers the distance of its class to the kept samples. The size of a sample's score weights its distance. A doubted
-sample joins late, and a helpful sample is never doubted.
+Of small data, each class of each worker keeps the same share. That is a cover, whose order is the same for all shares:
+the next sample to stay is the one that most lowers the distance of its class to the kept samples. The size of a
+sample's score weights its distance. A doubted sample joins late, and a helpful sample is never doubted.
 
 Legend: m training samples, k samples of a worker, b of one of its classes, F features.
 """
@@ -17,14 +17,8 @@ import pandas as pd
 from scipy.stats import rankdata
 
 from decentralized.pruning.rules.cover import BLOCK, REACH, measure_distances, order_by_gain
-from decentralized.pruning.rules.influential import (
-    Demand,
-    choose_margins,
-    choose_skipped_share,
-    find_skipped,
-    is_large,
-    order_class,
-)
+from decentralized.pruning.rules.influential import order_samples, place_in_order
+from decentralized.pruning.rules.last_of_class import keep_every_class
 from decentralized.pruning.rules.request import Request
 from decentralized.storage.pruning_sentences import COVER, INFLUENTIAL
 from decentralized.utils.registry import AUTO
@@ -54,13 +48,12 @@ def keep_by_triage(request: Request) -> pd.DataFrame:
     places = pd.Series(places_m, samples.index).reindex(request.samples.index, fill_value=WITHOUT_WEIGHT)
     if request.share == AUTO:
         return request.samples.assign(priority=-places, is_kept=(places < WRONG) | (places == WITHOUT_WEIGHT))
-    return request.keep_highest(-places)
+    return keep_every_class(request, request.keep_highest(-places))
 
 
 def choose_rule(request: Request) -> str:
-    """Return the rule that chooses among the sound samples. Too few validation samples give no sizes."""
-    demand = Demand(request.share, sum(request.sizes_N), request.classes)
-    return INFLUENTIAL if is_large(demand) and "size" in request.samples else COVER
+    """Return the rule that chooses among the sound samples. Only large data have a column ``size``."""
+    return INFLUENTIAL if "size" in request.samples else COVER
 
 
 def find_sound(samples: pd.DataFrame) -> np.ndarray:
@@ -87,13 +80,9 @@ def place_influential(samples: pd.DataFrame, share: float, is_global: bool = Fal
     groups_m = np.zeros(len(samples), int) if is_global else samples.worker.to_numpy()
     for group in np.unique(groups_m[is_sound_m]):
         own_k = np.flatnonzero(is_sound_m & (groups_m == group))
-        own = samples.iloc[own_k]
-        noise = samples.doubt.to_numpy()[groups_m == group].mean()
-        margins_k = choose_margins(own.margin.to_numpy(), own.early_margin.to_numpy(), noise)
-        is_skipped_k = find_skipped(margins_k, own.is_helpful.to_numpy(), choose_skipped_share(share, noise))
-        for label, rows_b in own.groupby("label").indices.items():
-            order_b = order_class(own["size"].to_numpy()[rows_b], margins_k[rows_b], is_skipped_k[rows_b])
-            places_m[own_k[rows_b[order_b]]] = (np.arange(len(rows_b)) + choose_offset(label, group)) / len(rows_b)
+        own_k = own_k[order_samples(samples.iloc[own_k], share)]
+        labels_k = samples.label.iloc[own_k]
+        places_m[own_k] = place_in_order(labels_k, choose_offset(labels_k.to_numpy(), group), share)
     return reserve_places(samples, places_m)
 
 
@@ -118,7 +107,7 @@ def reserve_places(samples: pd.DataFrame, places_m: np.ndarray) -> np.ndarray:
     return np.where(is_reserved_m, RESERVED + places_m / (HARMFUL + 1), places_m)
 
 
-def choose_offset(label: int, worker: int) -> float:
+def choose_offset(label: int | np.ndarray, worker: int) -> float | np.ndarray:
     """Return how a worker rounds its share of a class, so that not all workers round a rare class away."""
     return (label + worker) * GOLDEN % 1
 

@@ -49,8 +49,11 @@ def name_pruning_folder(stage1: Stage1, origin: Origin) -> tuple[str, Path]:
     """Return the name of a pruning's method in records, and its folder."""
     config, method, share = stage1.config, origin.method, origin.share
     default = choose_selection(config, stage1.job, share, asked=None)
-    selection = describe_selection(stage1, method, share).get("selection", default)
+    described = describe_selection(stage1, method, share)
+    selection = described.get("selection", default)
     suffix = "" if selection == default else selection
+    if "cutoff" in described:
+        suffix += f"_cutoff{described['cutoff']:g}"
     if method == "random" and share == AUTO:  # its counts change with the code of a user's method
         if controlled := stage1.describe_code(find_controlled_method(config)):
             suffix = f"_code{controlled['code'][:6]}"

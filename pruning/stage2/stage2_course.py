@@ -76,9 +76,11 @@ def plan_course(basis: Basis) -> Course:
     keeps_last = job.config.keep_best and basis.stage2_epochs not in (None, basis.trained_epochs)
     if basis.is_continued:
         return Course(True, epochs, schedule, keeps_last)
-    if job.config.scheduler == "multistep" and epochs != basis.trained_epochs:
-        return Course(False, epochs, {"milestones": schedule["milestones"]}, keeps_last)
-    return Course(False, epochs, {}, keeps_last)
+    if epochs == basis.trained_epochs:
+        schedule = {}
+    elif basis.has_other_network:  # which may bring its own warm-up and scheduler
+        schedule = {"milestones": schedule["milestones"]} if job.config.scheduler == "multistep" else {}
+    return Course(False, epochs, schedule, keeps_last)
 
 
 def choose_epochs(basis: Basis) -> float | None:

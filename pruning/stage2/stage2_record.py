@@ -15,7 +15,7 @@ from decentralized.labels.record_store import load_record
 from decentralized.pruning.stage2.continuation import describe_start
 from decentralized.pruning.stage2.distillation import list_soft_labels
 from decentralized.scoring.own_methods import describe_formula
-from decentralized.scoring.selections import label_selection
+from decentralized.scoring.selections import label_selection, read_cutoff
 from decentralized.scoring.stage1 import FinishedRun, Stage1
 from decentralized.storage.pruning_sentences import CLEANINGS, DROP_WORKERS, UNSCORED
 from decentralized.storage.score_files import describe_weights
@@ -130,7 +130,9 @@ def describe_selection(stage1: FinishedRun, method: str, ratio: Share) -> dict[s
         return {"selection": stage1.selection, "trainings": import_place(entry.count_trainings)(stage1)}
     if entry.is_ranking and stage1.selection == stage1.default_selection:
         return {}
-    return {"selection": label_selection(stage1.choose_selection(ratio))}
+    cutoff = read_cutoff(stage1.config)
+    options = {} if cutoff is None else {"cutoff": cutoff}
+    return {"selection": label_selection(stage1.choose_selection(ratio)), **options}
 
 
 def describe_check_failure(stage1: FinishedRun, method: str, ratio: Share) -> dict[str, str]:

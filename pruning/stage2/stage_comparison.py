@@ -52,8 +52,9 @@ from decentralized.storage.pruning_sentences import (
     has_joint_causes,
     is_unchanged,
 )
-from decentralized.storage.run_files import read_partition, read_predictions, read_result, write_json
+from decentralized.storage.run_files import read_json, read_partition, read_predictions, read_result, write_json
 from decentralized.storage.run_result import BESIDE, Interval, Metric, Result
+from decentralized.storage.upgrade import has_former_selections, read_run_config
 from decentralized.training.measuring.final_result import measure_lead
 from decentralized.training.measuring.guessing import is_guessing
 from decentralized.utils.config.pruning_flags import HARMFUL
@@ -143,7 +144,7 @@ def compare_stages(
         may_fall_back = ratio == AUTO and method not in (*UNSCORED, RANDOM_SCORES)  # a control shows what chance does
         record |= compare_models(stage1, unpruned, stage2, may_fall_back, tests)
     if isinstance(stage1, Stage1) and method not in UNSCORED and ratio != 1:
-        record |= list_rules(stage1, [str(stage1.config.prunes_by)], [ratio])
+        record |= describe_rule(stage1, run_dir, ratio)
         record |= explain_missing_harm(stage1, method, ratio)
         if ratio == AUTO and not finds_harmful_samples(stage1, method):
             record["is_by_label_check"] = True
@@ -293,3 +294,12 @@ def write_comparison(folder: Path, run_dir: Path, record: dict[str, Any]) -> Non
     """Write the comparison of the stage 2 in ``run_dir``, under its name and as the last one."""
     write_json(folder / f"{comparison_name(run_dir)}.json", record)
     write_json(RunFolder(folder).last_comparison_path, record)
+
+
+def describe_rule(stage1: Stage1, run_dir: Path, ratio: Share) -> dict[str, Any]:
+    """Return what records say of triage. Of an older version's pruning, only its stored comparison knows the rule."""
+    if not has_former_selections(read_run_config(RunFolder(run_dir).config_path)):
+        return list_rules(stage1, [str(stage1.config.prunes_by)], [ratio])
+    with contextlib.suppress(UsageError, KeyError):
+        return {"triage": read_json(run_dir.with_name(f"{comparison_name(run_dir)}.json"))["triage"]}
+    return {}

@@ -155,16 +155,15 @@ def test_a_brief_label_check_removes_the_stored_samples(copied):
 
 
 @pytest.mark.slow
-def test_triage_keeps_the_stored_influential_samples(copied, capsys):
+def test_a_finished_pruning_keeps_its_samples_and_a_new_one_does_without_a_record(copied, capsys):
     run, words = copied("9de65e4/influential")
-    kept = "stage2_if_0.75/kept_samples.txt"
-    for folder in ("stage2_if_0.75", "influence"):
-        shutil.rmtree(run / folder)
-    flags = "--pruning_algorithm if --train_ratio 0.75 --no-control".split()
-    assert main_pruned.main([*words[2:], "--stage1_dir", str(run), *flags]) == 0
-    assert "triage kept the most influential samples" in capsys.readouterr().out
-    now, then = (set((folder / kept).read_text().splitlines()) for folder in (run, STORED / "9de65e4/influential"))
-    assert len(now) == len(then) and len(now - then) <= 5  # rounding may swap samples at the border
+    kept = run / "stage2_if_0.75/kept_samples.txt"
+    then = kept.read_text()
+    flags = [*words[2:], "--stage1_dir", str(run), *"--pruning_algorithm if --train_ratio 0.75 --no-control".split()]
+    assert main_pruned.main([*flags, "--resume"]) == 0
+    assert kept.read_text() == then and "triage kept the most influential samples" in capsys.readouterr().out
+    assert main_pruned.main([*flags, "--overwrite"]) == 0
+    assert kept.read_text() != then and "triage kept the most influential samples" in capsys.readouterr().out
 
 
 @pytest.mark.parametrize("stage", ["stage1", "stage2_if_0.6"])

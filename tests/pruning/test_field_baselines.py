@@ -1,6 +1,4 @@
-"""EL2N, forgetting, CCS, and a user's own selection."""
-
-from types import SimpleNamespace
+"""The published baselines, and a user's own selection."""
 
 import numpy as np
 import pandas as pd
@@ -9,32 +7,113 @@ import torch
 
 import decentralized as dl
 from decentralized import main_pruned
-from decentralized.attribution.difficulty import score_by_el2n, score_by_forgetting
+from decentralized.attribution.method import Options, score_samples
+from decentralized.networks import head
+from decentralized.pruning.rules.geometry import choose_centers, herd
+from decentralized.pruning.rules.request import Request, select
 from decentralized.pruning.rules.score_strata import keep_strata
+from decentralized.scoring.difficulty_scores import count_forgetting, imitate_learning, measure_dual, measure_el2n
+from decentralized.training.core.final_pass import attach_network
 from decentralized.utils.errors import UsageError
+from decentralized.workers.learning_record import Learning
 from tests.command import arguments, prune, refused
+from tests.runs import digits_job, recorded
 
 
-def make_trajectory(probabilities_at):
-    """Four training samples of class 0, and a validation sample. The rows of a step are its number."""
-    return SimpleNamespace(
-        num_steps=40,
-        epochs=4,
-        targets_n=torch.zeros(5, dtype=torch.int64),
-        worker_of_n=torch.tensor([0, 0, 1, 1, -1]),
-        forwards=lambda steps: ((t, t) for t in steps),
-        sample_outputs=lambda t: torch.tensor([[p, 1.0 - p] for p in probabilities_at[t]]).log(),
-    )
+def make_record(probabilities_dm):
+    """Return the record of samples of class 0, with these probabilities at each draw."""
+    p_dm = torch.tensor(probabilities_dm, dtype=torch.float32).clamp(1e-6, 1 - 1e-6)
+    return imitate_learning(torch.stack([p_dm, 1 - p_dm], 2).log(), torch.zeros(p_dm.shape[1], dtype=torch.int64))
 
 
-def test_el2n_is_the_norm_of_the_error_after_a_tenth_of_the_steps():
-    scores_n = score_by_el2n(make_trajectory({4: [1, 0.5, 0.25, 0, 0]}), None, int)
-    assert (scores_n / 2**0.5).tolist() == pytest.approx([0, 0.5, 0.75, 1, 0])
+@pytest.mark.parametrize("epochs, draw", [(1, 1), (4, 2), (100, 10), (300, 20)])
+def test_el2n_is_the_norm_of_the_error_after_a_tenth_of_the_epochs(epochs, draw):
+    record = make_record([[1, 0.5, 0.25] if epoch + 1 == draw else [0, 0, 0] for epoch in range(epochs)])
+    assert measure_el2n(record) / 2**0.5 == pytest.approx([0, 0.5, 0.75], abs=1e-3)
 
 
 def test_forgetting_counts_events_and_ranks_what_is_never_learned_highest():
-    hits = {10: [0, 1, 1, 0, 0], 20: [1, 0, 0, 0, 0], 30: [1, 1, 1, 0, 0], 40: [1, 1, 0, 0, 0]}
-    assert score_by_forgetting(make_trajectory(hits), None, int).tolist() == [0, 1, 2, 4, 0]
+    record = make_record([[0, 1, 1, 0], [1, 0, 0, 0], [1, 1, 1, 0], [1, 1, 0, 0]])
+    assert count_forgetting(record).tolist() == [0, 1, 2, 4]
+
+
+def test_a_sample_that_no_step_drew_is_not_hard():
+    record = Learning.empty(2)
+    record.add(np.array([0]), np.array([[2.0], [1.0], [0.0]]))
+    for scores_m in measure_el2n(record), count_forgetting(record), measure_dual(record)[0]:
+        assert scores_m[0] > scores_m[1] == 0
+
+
+def test_dual_averages_windows_of_ten_among_the_first_thirty_epochs():
+    p_dm = np.random.default_rng(0).uniform(0.1, 0.9, (40, 3))
+    windows = [p_dm[first : first + 10].std(0, ddof=1) * (1 - p_dm[first : first + 10].mean(0)) for first in range(21)]
+    scores_m, means_m = measure_dual(make_record(p_dm))
+    assert scores_m == pytest.approx(np.mean(windows, 0), abs=1e-3)
+    assert means_m == pytest.approx(p_dm[:30].mean(0), abs=1e-3)
+
+
+def test_dual_draws_easier_samples_for_a_smaller_share():
+    means_m = np.linspace(0, 1, 2000)
+    record = pd.DataFrame({"dual": means_m * (1 - means_m) ** 3, "early_learned": means_m})
+    samples = pd.DataFrame({"worker": np.zeros(2000, int)})
+    half, few = (select(Request(samples, share, [2000], "dual", record=lambda: record)) for share in (0.5, 0.05))
+    assert means_m[half.is_kept].mean() < 0.4 and means_m[few.is_kept].mean() > 0.6
+
+
+def test_herding_follows_the_mean_and_k_center_reaches_the_outliers():
+    features_kF = np.array([[0.0], [1.0], [-2.0], [9.0], [-8.0], [0.5]])
+    assert herd(features_kF, 4) == [0, 5, 1, 2]
+    assert choose_centers(features_kF, 4) == [0, 3, 4, 2]
+
+
+def test_margin_and_grand_follow_their_definitions():
+    run = recorded(digits_job(model="mlp", num_workers=2, max_train=40, batch_size=20, epochs=1))
+    network = attach_network(run.job, run.final().mean(0))
+    i = int(run.job.train_ids[3])
+    inputs, label = run.job.samples.plain(torch.tensor([i]))
+    layer = head(network).requires_grad_()
+    outputs_1C = network(inputs)
+    gradients = torch.autograd.grad(torch.nn.functional.cross_entropy(outputs_1C, label), [layer.weight, layer.bias])
+    norm = torch.cat([gradient.flatten() for gradient in gradients]).norm()
+    p_C = outputs_1C[0].detach().softmax(0)
+    margin = p_C[label] - p_C[torch.arange(10) != label].max()
+    assert score_samples("grand", run, Options())[i] == pytest.approx(float(norm), rel=1e-4)
+    assert score_samples("margin", run, Options())[i] == pytest.approx(float(1 - margin), rel=1e-4)
+
+
+@pytest.mark.slow
+def test_the_baselines_prune_without_snapshots(tmp_path):
+    flags = "--pruning_algorithm margin grand --selection dual herding kcenter --train_ratio 0.5 --no-control".split()
+    folder = prune(tmp_path, *flags)
+    kept = pd.read_csv(folder / "scores.csv").filter(like="kept_")
+    assert (kept.sum() == 150).all() and len(kept.T) == 6 and len(kept.T.drop_duplicates()) == 3
+    assert not (folder / "stage1" / "trajectory").exists()
+
+
+@pytest.mark.slow
+def test_an_option_sets_the_cut_of_ccs(tmp_path, capsys):
+    flags = "--pruning_algorithm el2n --train_ratio 0.5 --no-control --selection ccs".split()
+    assert "cutoff" in refused(capsys, main_pruned.main(arguments(tmp_path, *flags, "--option", "cutoff=2")))
+    prune(tmp_path, *flags)
+    table = pd.read_csv(prune(tmp_path, *flags, "top", "--option", "cutoff=0.5") / "scores.csv")
+    for _, rows in table.groupby("worker"):
+        is_kept = rows["kept_el2n_0.5_ccs_cutoff0.5"]
+        assert rows.mean_margin[is_kept].min() >= rows.mean_margin.nsmallest(len(rows) // 2).max()
+    assert not table["kept_el2n_0.5_ccs"].equals(table["kept_el2n_0.5_ccs_cutoff0.5"])
+
+
+@pytest.mark.slow
+def test_an_own_rule_gets_the_features_and_the_record(finished_run, copy_run):
+    def slowest(samples, count, features, record):
+        assert features.shape == (len(samples), 64) and record.index.equals(samples.index)
+        return record.el2n.nlargest(count).index
+
+    run = dl.open(copy_run(finished_run))
+    run.prune("el2n", keep=0.5, selection=slowest, control=False)
+    table = pd.read_csv(run.folder / "scores.csv")
+    is_kept = table.filter(like="kept_").iloc[:, 0]
+    ranges = table.groupby(["worker", is_kept]).score_el2n.agg(["min", "max"]).unstack()
+    assert (ranges["min", True] >= ranges["max", False]).all()
 
 
 def test_ccs_drops_the_hardest_and_spreads_over_the_other_scores():

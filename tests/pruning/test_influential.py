@@ -6,93 +6,75 @@ import pytest
 
 from decentralized.attribution import harm
 from decentralized.pruning.rules import influential
-from decentralized.pruning.rules.influential import Demand, choose_skipped_share, is_large, measure_sizes
+from decentralized.pruning.rules.influential import choose_skipped_share, measure_sizes
+from decentralized.pruning.rules.request import Request, list_kept, select
 from decentralized.pruning.rules.triage import WRONG, place_influential
 from decentralized.storage.pruning_sentences import describe_verdict
 from decentralized.storage.run_result import Metric
 from tests.command import load, prune
 from tests.pruning.tables import CLEAN, IDS
 
-SIZES = IDS + 1.0
-LEARNED = np.ones(240)
-HARDEST_MISCLASSIFIED = np.where(IDS >= 216, 200.0 - IDS, 1)  # the largest sizes have the lowest margins
+# The model has memorized all samples. The later it has learned one, the larger is its influence.
+MEMORIZED = CLEAN.assign(size=IDS + 1.0, learned=1 - IDS / 240, validation_error=0.0)
 FLAGS = ("--pruning_algorithm", "if", "--train_ratio", "0.5", "--no-control", "--epochs", "4")
 
 
-def keep_half(margins=LEARNED, sizes=SIZES, is_global=False, **changes):
-    samples = CLEAN.assign(size=sizes, margin=margins, early_margin=margins, **changes)
-    places = place_influential(samples, 0.5, is_global)
-    return set(np.argsort(places, kind="stable")[:120].tolist())
+def keep(share=0.5, is_global=False, **changes):
+    request = Request(MEMORIZED.assign(**changes), share, [120, 120], "triage", is_global, classes=3)
+    return set(list_kept(select(request)).tolist())
 
 
-def test_each_class_of_each_worker_keeps_its_largest_sizes():
-    assert keep_half() == set(range(120, 240))
-    kept = keep_half(sizes=SIZES + 1000 * (IDS % 6 == 0))
-    assert np.bincount([i % 6 for i in kept]).tolist() == [20] * 6
+def test_the_hardest_samples_are_skipped_although_the_model_has_memorized_them():
+    assert keep() == set(range(120, 240))
+    assert keep(validation_error=0.2) == set(range(88, 208))
 
 
-def test_in_a_global_scope_the_workers_compete_within_each_class():
-    kept = keep_half(sizes=SIZES + 1000 * (IDS % 2), is_global=True)
-    assert sum(i % 2 for i in kept) == 118  # the other worker is not emptied
+def test_the_cut_grows_with_the_removed_share_and_the_error():
+    skipped = [choose_skipped_share(kept_share, validation_error=0.1) for kept_share in (1, 0.5, 0.1)]
+    assert skipped == pytest.approx([0, 0.066, 0.226], abs=1e-3)
+    assert keep(0.25, validation_error=0.7) == set(range(60))  # the easiest
 
 
-def test_clean_labels_lose_their_lowest_margins_and_noisy_ones_all_misclassified_samples():
-    kept = keep_half(HARDEST_MISCLASSIFIED)
-    assert {216, 217, 218} <= kept and not {237, 238, 239} & kept
-    assert keep_half(HARDEST_MISCLASSIFIED, doubt=np.full(240, 0.1)) == set(range(96, 216))
+def test_the_sizes_and_the_record_both_order_the_others():
+    assert keep(size=0.0) == keep(learned=0.5) == set(range(120, 240))
+    kept = keep(size=1.0 * (IDS // 6 % 2))
+    assert set(range(66, 72)) <= kept and not set(range(168, 174)) & kept
 
 
-def test_noise_at_one_worker_does_not_concern_the_other():
-    kept, clean = keep_half(HARDEST_MISCLASSIFIED, doubt=0.1 * (IDS % 2)), keep_half(HARDEST_MISCLASSIFIED)
-    assert {i for i in kept if i % 2 == 0} == {i for i in clean if i % 2 == 0} and kept != clean
+def test_an_easy_class_keeps_half_of_its_share_and_a_rare_one_all():
+    kept = keep(size=0.0, learned=np.where(IDS % 3 == 0, 1, 0.5 - IDS / 1000))
+    assert sum(i % 3 == 0 for i in kept) == 20
+    labels = np.where(IDS < 24, 3, IDS % 3)
+    assert sum(i < 24 for i in keep(label=labels)) == 12
+
+
+def test_a_class_that_was_not_learned_keeps_its_easiest_samples():
+    kept = keep(learned=np.where(IDS % 3 == 0, 0.1, 1) - IDS / 2400, validation_error=0.55)
+    assert {i for i in kept if i % 3 == 0} == set(range(0, 60, 3))
+
+
+def test_workers_compete_only_in_a_global_scope():
+    changes = {"size": IDS + 1000.0 * (IDS % 2), "learned": 0.5}
+    assert keep(**changes) == set(range(120, 240))
+    assert sum(i % 2 for i in keep(is_global=True, **changes)) == 118  # the other worker is not emptied
 
 
 def test_a_helpful_sample_is_never_skipped():
-    assert keep_half(HARDEST_MISCLASSIFIED, doubt=np.full(240, 0.1), is_helpful=IDS >= 216) == set(range(120, 240))
-
-
-def test_a_class_that_was_not_learned_keeps_its_share_with_the_best_margins():
-    kept = keep_half(np.where(IDS % 3 == 0, -SIZES, 1), doubt=np.full(240, 0.1))
-    assert {i for i in kept if i % 3 == 0} == set(range(0, 120, 3))
-
-
-def test_margins_order_a_class_without_influence():
-    assert keep_half(margins=SIZES, sizes=np.zeros(240)) == set(range(120))
+    assert set(range(216, 240)) <= keep(validation_error=0.2, is_helpful=IDS >= 216)
 
 
 def test_harmful_samples_and_wrong_labels_go_first_whatever_their_size():
-    samples = CLEAN.assign(is_harmful=IDS > 236, is_wrong=IDS > 233, size=SIZES, early_margin=LEARNED)
-    places = place_influential(samples, 0.5)
+    places = place_influential(MEMORIZED.assign(is_harmful=IDS > 236, is_wrong=IDS > 233), 0.5)
     assert IDS[places >= WRONG].tolist() == list(range(234, 240))
-
-
-def test_a_label_that_was_learned_late_is_skipped_only_under_noise():
-    samples = CLEAN.assign(size=SIZES, early_margin=HARDEST_MISCLASSIFIED)
-    clean = place_influential(samples, 0.5)
-    noisy = place_influential(samples.assign(doubt=0.1), 0.5)
-    assert clean[216:].max() < 0.5 < noisy[216:].min()
-
-
-def test_the_cut_grows_with_the_removed_share_and_the_noise():
-    skipped = [choose_skipped_share(kept_share, noise=0) for kept_share in (1, 0.9, 0.5, 0.3)]
-    assert skipped == pytest.approx([0, 0.15, 0.75, 1])
-    assert choose_skipped_share(0.9, noise=0.015) == 0.5
-    assert choose_skipped_share(0.9, noise=0.1) == 1
 
 
 def test_influences_of_both_signs_do_not_cancel():
     assert measure_sizes(np.array([[3.0, -3.0], [1.0, 1.0]])).tolist() == [3, 1]
 
 
-def test_small_data_and_small_classes_keep_the_cover():
-    demands = [Demand(0.5, 12_000, 10), Demand(0.6, 1295, 10), Demand(0.6, 11_500, 100), Demand(0.05, 50_000, 10)]
-    assert [is_large(demand) for demand in demands] == [True, False, False, False]
-
-
 @pytest.fixture
 def low_border(monkeypatch):
-    monkeypatch.setattr(influential, "FEWEST_KEPT", 100)
-    monkeypatch.setattr(influential, "FEWEST_OF_CLASS", 1)
+    monkeypatch.setattr(influential, "FEWEST_SAMPLES", 100)
 
 
 def read_kept(stage):
@@ -100,10 +82,9 @@ def read_kept(stage):
 
 
 def test_a_command_keeps_larger_sizes_than_it_removes(tmp_path, low_border):
-    flags = (*FLAGS, "--epochs", "10", "--partition", "iid")  # the few misclassified samples are skipped
+    flags = (*FLAGS, "--epochs", "10", "--partition", "iid")  # the few hardest samples are skipped
     samples = pd.read_csv(prune(tmp_path, *flags) / "scores.csv")
-    # A sample competes with the others of its class at its worker.
-    ranks_m = samples.groupby(["worker", "label"])["size_if"].rank(pct=True)
+    ranks_m = samples.groupby("worker")["size_if"].rank(pct=True)
     is_kept_m = samples["kept_if_0.5"]
     assert ranks_m[is_kept_m].mean() > ranks_m[~is_kept_m].mean() + 0.25  # 0.5 if none is skipped, 0 at random
 
@@ -112,7 +93,8 @@ def test_a_command_keeps_larger_sizes_than_it_removes(tmp_path, low_border):
 @pytest.mark.parametrize(
     "flags",
     ["", "--prune_scope global", "--prune_steps 2", "--pruning_algorithm kfac", "--pruning_algorithm el2n",
-     "--pruning_algorithm dice", "--epochs 12", "--protocol fedavg", "--class_weights balanced"],
+     "--pruning_algorithm dice", "--epochs 12", "--protocol fedavg", "--class_weights balanced",
+     "--max_rounds 1", "--pruning_algorithm margin"],
 )  # fmt: skip
 def test_a_command_says_that_it_has_kept_the_influential_half(tmp_path, capsys, low_border, flags):
     folder = prune(tmp_path, *FLAGS, *flags.split())
@@ -125,7 +107,7 @@ def test_a_command_says_that_it_has_kept_the_influential_half(tmp_path, capsys, 
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("flags", ["--train_ratio 0.2", ""])
+@pytest.mark.parametrize("flags", ["--max_train 90", ""])
 def test_the_cover_stays_for_few_samples_and_without_folds(tmp_path, capsys, monkeypatch, low_border, flags):
     if not flags:
         monkeypatch.setattr(harm, "FEWEST_FOLDS", 1000)
@@ -138,11 +120,13 @@ def test_random_scores_do_not_claim_to_keep_influential_samples():
     accuracy = Metric("accuracy")
     assert "most influential samples" in describe_verdict(record, accuracy)
     verdict = describe_verdict(record | {"algorithm": "random_scores"}, accuracy)
-    assert "influential" not in verdict and "after removing misclassified ones" in verdict
+    assert "influential" not in verdict and "after removing the hardest ones" in verdict
 
 
 @pytest.mark.slow
-def test_several_shares_name_the_rule_of_each(tmp_path, capsys, low_border):
-    prune(tmp_path, "--pruning_algorithm", "if", "--train_ratio", "0.5", "0.2", "--no-control")
-    shown = capsys.readouterr().out
-    assert "triage at 20 % kept a representative" in shown and "triage at 50 % kept the most influential" in shown
+def test_the_kept_models_stand_in_for_a_missing_record(tmp_path, monkeypatch, low_border):
+    flags = *FLAGS, "--epochs", "10"
+    recorded = pd.read_csv(prune(tmp_path, *flags) / "scores.csv").learned
+    monkeypatch.setattr("decentralized.training.storage.stored_learning.make_recorder", lambda *_: None)
+    imitated = pd.read_csv(prune(tmp_path, *flags, name="without") / "scores.csv").learned
+    assert 0.7 < recorded.corr(imitated) < 0.9999

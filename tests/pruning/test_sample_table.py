@@ -23,12 +23,14 @@ SAMPLES = CLEAN.assign(
     rival_lead=0.0,
     mean_margin=GENERATOR.random(240),
 ).set_axis(pd.Index(1000 + 2 * IDS, name="id"))
+RECORD = pd.DataFrame({"dual": 1 - IDS / 240, "early_learned": 0.5}, SAMPLES.index)
 PAIRS = "--max_train 600 --epochs 8 --flip_labels 0.2 --flip_kind pairs --no-control".split()
 
 
 def choose(selection, samples=SAMPLES, errors_m=np.ones(240), **changes):  # noqa: B008
     trainings = ShortTrainings(3, lambda table: (FEATURES, errors_m))
-    settings = {"classes": 3, "features": lambda: FEATURES, "trainings": trainings} | changes
+    settings = {"classes": 3, "features": lambda: FEATURES, "record": lambda: RECORD, "trainings": trainings}
+    settings |= changes
     return select(Request(samples, 0.25, [120, 120], selection, **settings))
 
 
@@ -39,7 +41,7 @@ def test_a_selection_does_what_its_entry_declares(selection):
     assert table[list(SAMPLES)].equals(SAMPLES)
     assert table.is_wrong[table.is_kept].any() != entry.has_label_check
     negated = choose(selection, SAMPLES.assign(score=-SAMPLES.score))
-    assert negated.is_kept.equals(table.is_kept) == entry.ignores_sign
+    assert negated.is_kept.equals(table.is_kept) == (entry.ignores_sign or entry.ignores_scores)
 
 
 def test_a_growth_adds_what_the_small_model_gets_wrong():
@@ -55,8 +57,7 @@ def test_an_owner_with_its_own_rows_keeps_what_a_simulation_keeps(selection):
 
 @pytest.mark.parametrize("method", ["if", "dice"])
 def test_the_columns_of_the_file_give_the_same_samples_again(tmp_path, monkeypatch, method):
-    monkeypatch.setattr(influential, "FEWEST_KEPT", 100)
-    monkeypatch.setattr(influential, "FEWEST_OF_CLASS", 1)
+    monkeypatch.setattr(influential, "FEWEST_SAMPLES", 100)
     folder = prune(tmp_path, *PAIRS, "--pruning_algorithm", method, "--train_ratio", "0.5")
     shown = pd.read_csv(folder / "scores.csv", index_col="id", float_precision="round_trip")
     samples = shown.rename(columns=lambda name: name.removesuffix(f"_{method}"))

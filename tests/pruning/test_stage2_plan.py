@@ -40,9 +40,18 @@ def test_a_continuation_makes_60_steps_unless_stage_1_or_the_user_has_fewer(stag
     assert resolve_course(run).epochs == epochs
 
 
-@pytest.mark.parametrize("epochs, schedule", [(2, {"milestones": (1.5,)}), (8, {"milestones": (6,)}), (4, {})])
-def test_milestones_follow_the_length(stage1, epochs, schedule):
-    assert resolve_course(ask(stage1, stage2_epochs=epochs)).schedule == schedule
+@pytest.mark.parametrize("epochs, milestones", [(2, (1.5,)), (8, (6,)), (4, None)])
+def test_milestones_follow_the_length(stage1, epochs, milestones):
+    assert resolve_course(ask(stage1, stage2_epochs=epochs)).schedule.get("milestones") == milestones
+
+
+def test_a_shorter_stage_has_the_rates_of_stage_1_in_less_time(stage1):
+    config = replace(stage1.job.config, scheduler="exponential", gamma=0.5, milestones=(), warmup_step=4)
+    long = replace(stage1.job, config=config)
+    course = resolve_course(replace(ask(stage1, stage2_epochs=2), job=long))
+    short = replace(long, config=replace(config, **course.settings))
+    assert short.config.warmup_step == 2
+    assert short.learning_rate(59, 60) == pytest.approx(long.learning_rate(119, 120))
 
 
 @pytest.mark.parametrize("flags", [{"stage2_epochs": 2}, {"stage2_from": "stage1"}])

@@ -1,7 +1,11 @@
 """The order of ``--selection triage``, on arrays."""
 
 import numpy as np
+import pandas as pd
+import pytest
 
+from decentralized.pruning.rules.last_of_class import keep_every_class
+from decentralized.pruning.rules.request import Request
 from decentralized.pruning.rules.triage import WRONG, place_samples
 from tests.pruning.tables import CLEAN, FEATURES, IDS
 
@@ -43,3 +47,13 @@ def test_large_scores_come_early_and_concern_only_their_worker():
 def test_no_class_and_no_worker_is_emptied():
     is_kept = place(is_harmful=(IDS % 3 == 0) | (IDS % 2 == 0), score=IDS - 300.0) < WRONG
     assert IDS[is_kept & (IDS % 3 == 0)].tolist() == [237] and IDS[is_kept & (IDS % 2 == 0)].tolist() == [236, 238]
+
+
+@pytest.mark.parametrize("is_global", [False, True])
+def test_a_class_moves_to_another_worker_to_make_room(is_global):
+    """Only the first worker has the class 2, and its two places would go to the classes 0 and 1."""
+    samples = pd.DataFrame({"worker": [0, 0, 0, 0, 1, 1, 1, 1], "label": [0, 1, 0, 2, 3, 3, 3, 1], "has_weight": True})
+    request = Request(samples, 0.5, [4, 4], is_global=is_global)
+    table = keep_every_class(request, request.keep_highest(-np.array([0, 1, 4, 5, 2, 3, 6, 7])))
+    assert sorted(table.label[table.is_kept]) == [0, 1, 2, 3]
+    assert is_global or table.index[table.is_kept].tolist() == [0, 3, 4, 7]

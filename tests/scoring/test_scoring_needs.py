@@ -8,9 +8,10 @@ from torch.multiprocessing.reductions import StorageWeakRef
 from torch.utils._python_dispatch import TorchDispatchMode
 
 from decentralized.attribution.method import Options, score_samples
-from decentralized.scoring.scoring_needs import has_room_for_states
+from decentralized.scoring.scoring_needs import check_disk, has_room_for_states, is_replayed, plan_for_methods
 from decentralized.training.setup.memory_check import count_activation_bytes
 from decentralized.training.trainer import train
+from decentralized.utils.config.pruning_flags import PruningConfig
 from tests.runs import digits_job, recorded
 
 
@@ -56,3 +57,21 @@ def test_the_disk_is_asked_for_the_bytes_that_are_written(settings, tmp_path, mo
     for share, has_room in (1.1, False), (1.3, True):
         monkeypatch.setattr("shutil.disk_usage", lambda _, share=share: SimpleNamespace(free=share * written))
         assert has_room_for_states(job, tmp_path) == has_room
+
+
+@pytest.mark.parametrize(
+    "methods, formula, has_snapshots",
+    [("dice delete", "centred", False), ("dice cascade", "centred", True), ("delete", "published", True),
+     ("el2n forgetting if", None, False)],
+)  # fmt: skip
+def test_stage_1_keeps_snapshots_only_for_methods_that_read_them(methods, formula, has_snapshots):
+    config = PruningConfig(model="mlp", score_formula=formula)
+    assert is_replayed(plan_for_methods(config, methods.split())) == has_snapshots
+
+
+def test_a_disk_that_is_too_small_is_named_before_the_training(tmp_path, monkeypatch):
+    job = digits_job(model="mlp", num_workers=2, max_train=64)
+    check_disk(job, tmp_path / "stage1")
+    monkeypatch.setattr("shutil.disk_usage", lambda _: SimpleNamespace(free=10_000))
+    with pytest.warns(UserWarning, match="need about .* but only 10.* are free"):
+        check_disk(job, tmp_path / "stage1")

@@ -23,7 +23,7 @@ from pathlib import Path
 from typing import Any, TypeVar
 
 from decentralized.storage.folder_reader import RunFolder
-from decentralized.storage.upgrade import is_older, read_run_config
+from decentralized.storage.upgrade import has_former_name, read_run_config
 from decentralized.training.core.data_split import resolve_workers
 from decentralized.training.storage.run_folder import NAMED_IF_CHANGED, find_run_folder, name_run
 from decentralized.training.storage.stored_corrections import use_stored_corrections
@@ -66,14 +66,14 @@ def keep_stored_training(config: C, flags: Mapping[str, Any]) -> C:
     some settings at their defaults, and the older version may have had other defaults."""
     if config.run_name or "stage1_dir" in flags or not is_continuing(type(config), vars(config)):
         return config
-    if (record := read_first_record(find_run_folder(config))) and not is_older(record):
+    if (record := read_first_record(find_run_folder(config))) and not has_former_name(record):
         return config
     with_last_round = dataclasses.replace(config, keep_best=False)
     # Up to format 19, a name had the workers' weights.
     for left_out in NAMED_IF_CHANGED, (*REMEDIES, "mirrored_weights"):
         name = name_run(with_last_round, left_out)
         record = read_first_record(Path(config.results_dir) / name)
-        if is_older(record):
+        if has_former_name(record):
             stored = {key: record["config"].get(key, getattr(Config, key)) for key in (*NAMED_IF_CHANGED, "keep_best")}
             if all(flags.get(key, value) == value for key, value in stored.items()):
                 return dataclasses.replace(config, run_name=name, **stored)

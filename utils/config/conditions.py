@@ -21,6 +21,7 @@ from decentralized.utils.registry import (
     PROTOCOLS,
     SERVERLESS,
     find_built_in,
+    get_selection_entry,
     is_of_user,
     load,
 )
@@ -88,10 +89,13 @@ def list_training_takers(c: Any) -> Takers:
 
 
 def list_later_takers(c: Any) -> Takers:
-    """List the options of what follows the training: scoring methods, and the network of stage 2."""
+    """List the options of what follows the training: scoring methods, the selection, and the network of stage 2."""
     if not hasattr(c, "stage2_option"):
         return {}
-    return list_takers(None, [c.model_B], (c.pruning_algorithm, *c.methods))
+    takers = list_takers(None, [c.model_B], (c.pruning_algorithm, *c.methods))
+    if options := get_selection_entry(c.selection).options:
+        takers[f"the selection {c.selection}"] = list(options)
+    return takers
 
 
 def select_taken(words: Iterable[str], takers: Takers) -> tuple[str, ...]:

@@ -154,8 +154,8 @@ class SelectionFlags:
     pruning_algorithm: str | None = flag(
         None, help="scoring method for pruning. 'cascade' is the exact derivative through the whole run, 'dice' is "
         "DICE, 'delete' is TracIn, 'if' is the influence function of the last layer, and 'kfac' goes through all "
-        "layers. 'el2n' and "
-        "'forgetting' measure how hard a sample is. 'random_scores' gives random numbers to the selection. 'random' "
+        "layers. 'el2n', 'forgetting', 'margin' and 'grand' "
+        "measure how hard a sample is. 'random_scores' gives random numbers to the selection. 'random' "
         "keeps random samples, and 'noprune' retrains on all samples (default: if, or cascade for ridge; nothing is "
         "pruned if you only ask for --wrong_labels, --drop_workers, --audit, --smoothness, --edges or --explain)",
         choices=PRUNINGS,

@@ -50,6 +50,8 @@ METHODS: dict[str, dict[str, Any]] = {
     "if": {"color": BLUE, "marker": "^"},
     "el2n": {"color": ORANGE, "marker": "v"},
     "forgetting": {"color": SKY, "marker": "P"},
+    "margin": {"color": "#8c564b", "marker": "<"},
+    "grand": {"color": "#808000", "marker": ">"},
     "random_scores": {"color": "#595959", "marker": "*", "linestyle": "-.", "zorder": 2.5},
     "kfac": {"color": PURPLE, "marker": "h"},
     "random": {"color": GREY, "marker": "X", "linestyle": "--"},

@@ -17,8 +17,7 @@ def prune_half(folder, monkeypatch, checked):
     calls = []
     place_influential = triage.place_influential
     monkeypatch.setattr(triage, "place_influential", lambda *given: calls.append(given) or place_influential(*given))
-    monkeypatch.setattr(influential, "FEWEST_KEPT", 100)
-    monkeypatch.setattr(influential, "FEWEST_OF_CLASS", 1)
+    monkeypatch.setattr(influential, "FEWEST_SAMPLES", 100)
     team = train_team(folder, [make_animals(k, checked, is_confused=False) for k in range(3)])
     owners = team.finish(ask(HALF))
     return team, publish_pruning(owners[0], HALF), sorted(calls, key=lambda call: call[0].worker.iloc[0])

@@ -29,7 +29,7 @@ def recall(folder, run_format):
     return tuple(read_recorded(str(path))["config"].get("recorded_reading", []))
 
 
-@pytest.mark.parametrize("run_format", [19, FORMAT])
+@pytest.mark.parametrize("run_format", [19, 20, FORMAT])
 def test_only_an_older_run_keeps_the_deleted_guesses(tmp_path, run_format):
     draw = np.random.default_rng(0)
     size = draw.lognormal(5, 1.5, 140).round(1)
@@ -37,7 +37,7 @@ def test_only_an_older_run_keeps_the_deleted_guesses(tmp_path, run_format):
     sales = sales.assign(label=sales.label + sales.earlier, id=np.arange(140) % 10)
     sales = sales.assign(region=draw.choice(["EU", "AS", "NA"], 140))
     data = read(tmp_path, sales, owner_column="region", recorded_reading=recall(tmp_path, run_format))
-    is_older = run_format < FORMAT
+    is_older = run_format == 19
     assert [get_kinds(data)[name] == "left out" for name in ("name", "earlier")] == [is_older] * 2
     assert (get_kinds(data)["id"] == "number") == is_older
     assert (list_parts(data) == list_parts(read(tmp_path, sales, group_column="name"))) == is_older
