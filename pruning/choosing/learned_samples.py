@@ -1,6 +1,6 @@
 """Say how stage 1 has learned each sample, for the selections of a simulation and of a real owner.
 
-Legend: m training samples in the order of the shards, v validation samples, C classes, S kept models.
+Legend: m training samples in the order of the shards, v validation samples, C classes.
 """
 
 from __future__ import annotations
@@ -16,10 +16,6 @@ from decentralized.labels.checked_run import CheckedRun
 from decentralized.labels.model_outputs import collect_outputs
 from decentralized.scoring import difficulty_scores
 from decentralized.workers.learning_record import Learning
-
-# The final model counts as so many draws. It decides after a short training, whose few draws are of poor models, and
-# for a sample that no step drew.
-FINAL_DRAWS = 3
 
 
 def find_learning(run: CheckedRun) -> Learning:
@@ -39,23 +35,29 @@ def find_rows(run: CheckedRun) -> np.ndarray:
 
 
 def measure_learned(run: CheckedRun) -> pd.DataFrame:
-    """Return by id the mean probability of each label over the training, and the error on the validation samples of
-    the run or of its whole team."""
+    """Return by id the mean probability of each label over the training, whether the final model misclassifies the
+    sample, and its error on the validation samples of the run or of the whole team."""
     job, ids_m = run.job, torch.cat(list(run.shards))
     labels_n = job.dataset.targets_n
     last = dataclasses.replace(run, moments=1, read_models=lambda: [run.read_final_models()])
     [outputs] = collect_outputs(last, has_test=False)
+    outputs_mC, labels_m = outputs[find_rows(run)], labels_n[ids_m].numpy()
 
-    final_m = softmax(outputs[find_rows(run)], 1)[np.arange(len(ids_m)), labels_n[ids_m].numpy()]
     learning = find_learning(run)
-    learned_m = (learning.probability_sums_m + FINAL_DRAWS * final_m) / (learning.draws_m + FINAL_DRAWS)
+    learned_m = softmax(outputs_mC, 1)[np.arange(len(ids_m)), labels_m].astype(np.float64)  # if no step drew a sample
+    np.divide(learning.probability_sums_m, learning.draws_m, out=learned_m, where=learning.draws_m > 0)
 
     is_right_v = outputs[len(job.train_ids) :].argmax(1) == labels_n[job.val_ids].numpy()
     right, tested = is_right_v.sum(), len(is_right_v)
     if run.others is not None:
         right += run.others.recognized_C.sum()
         tested += run.others.samples_C.sum()
-    return pd.DataFrame({"learned": learned_m, "validation_error": 1 - right / max(1, tested)}, index=ids_m.numpy())
+    columns = {
+        "learned": learned_m,
+        "is_misclassified": outputs_mC.argmax(1) != labels_m,
+        "validation_error": 1 - right / max(1, tested),
+    }
+    return pd.DataFrame(columns, index=ids_m.numpy())
 
 
 def tabulate_record(run: CheckedRun) -> pd.DataFrame:

@@ -6,7 +6,8 @@ Each step adds its columns. A selection's line in utils/registry.py says which s
     score        score: positive where a sample helps
     harm test    is_harmful, is_helpful; for IF and kfac also the mean influence on the folds, and its influence_error
     label check  is_wrong, doubt (the probability of that), margin (the label's probability minus the likeliest other)
-    large data   size (of the influence), learned (the label's mean probability in training), validation_error
+    large data   size (of the influence), learned (the label's mean probability in training);
+                 of the final model: is_misclassified, validation_error
     errors       under the worker's own model: error, probability (of the label), rival_lead (of the likeliest class)
                  from the label check: suspicion (the order of the wrong labels), is_contradicted, is_memorized
     mean margin  mean_margin (over the training)

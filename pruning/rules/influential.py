@@ -17,7 +17,7 @@ from scipy.stats import rankdata
 from decentralized.pruning.rules.quotas import QUOTA, RARE
 
 FEWEST_SAMPLES = 5000  # of all workers, before the pruning; of fewer, a cover is better
-ERROR_GROWTH = 0.4  # a model's error is taken to grow as its share of the samples to the power of minus this
+GAP_GROWTH = 0.4  # the generalization gap is taken to grow as the kept share to the power of minus this
 
 
 def is_large(samples: int) -> bool:
@@ -30,21 +30,23 @@ def measure_sizes(influences_mG: np.ndarray) -> np.ndarray:
     return np.sqrt(np.square(influences_mG).mean(1))
 
 
-def choose_skipped_share(kept_share: float, validation_error: float) -> float:
-    """Return which share of the samples is skipped: the removed share, times the error to expect of the new model."""
-    return (1 - kept_share) * min(1, validation_error * kept_share**-ERROR_GROWTH)
+def choose_skipped_share(kept_share: float, training_error: float, validation_error: float) -> float:
+    """Return which share of the samples is skipped: the removed share, times the error to expect of the new model.
+
+    Fewer samples widen the gap between the two errors. What stage 1 could not even fit does not depend on them."""
+    gap = max(0, validation_error - training_error)
+    return (1 - kept_share) * min(1, training_error + gap * kept_share**-GAP_GROWTH)
 
 
-def order_samples(samples: pd.DataFrame, kept_share: float) -> np.ndarray:
+def order_samples(samples: pd.DataFrame, skipped_share: float) -> np.ndarray:
     """Return the order [k] in which samples are kept, whatever their class. Skipped ones come last, the easiest first.
 
     The others go by the sum of two ranks: of their size, and of how slowly they were learned."""
     learned_k = samples.learned.to_numpy()
     hardest = np.argsort(learned_k, kind="stable")
     hardest = hardest[~samples.is_helpful.to_numpy()[hardest]]
-    skipped = round(len(samples) * choose_skipped_share(kept_share, samples.validation_error.iloc[0]))
     is_skipped_k = np.zeros(len(samples), bool)
-    is_skipped_k[hardest[:skipped]] = True
+    is_skipped_k[hardest[: round(skipped_share * len(samples))]] = True
     ranks_k = rankdata(samples["size"]) + rankdata(-learned_k)
     return np.lexsort((np.where(is_skipped_k, -learned_k, -ranks_k), is_skipped_k))
 

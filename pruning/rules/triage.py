@@ -17,7 +17,7 @@ import pandas as pd
 from scipy.stats import rankdata
 
 from decentralized.pruning.rules.cover import BLOCK, REACH, measure_distances, order_by_gain
-from decentralized.pruning.rules.influential import order_samples, place_in_order
+from decentralized.pruning.rules.influential import choose_skipped_share, order_samples, place_in_order
 from decentralized.pruning.rules.last_of_class import keep_every_class
 from decentralized.pruning.rules.request import Request
 from decentralized.storage.pruning_sentences import COVER, INFLUENTIAL
@@ -80,7 +80,9 @@ def place_influential(samples: pd.DataFrame, share: float, is_global: bool = Fal
     groups_m = np.zeros(len(samples), int) if is_global else samples.worker.to_numpy()
     for group in np.unique(groups_m[is_sound_m]):
         own_k = np.flatnonzero(is_sound_m & (groups_m == group))
-        own_k = own_k[order_samples(samples.iloc[own_k], share)]
+        training_error = samples.is_misclassified.to_numpy()[groups_m == group].mean()
+        skipped_share = choose_skipped_share(share, training_error, samples.validation_error.iloc[0])
+        own_k = own_k[order_samples(samples.iloc[own_k], skipped_share)]
         labels_k = samples.label.iloc[own_k]
         places_m[own_k] = place_in_order(labels_k, choose_offset(labels_k.to_numpy(), group), share)
     return reserve_places(samples, places_m)

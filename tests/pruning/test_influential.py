@@ -15,7 +15,7 @@ from tests.command import load, prune
 from tests.pruning.tables import CLEAN, IDS
 
 # The model has memorized all samples. The later it has learned one, the larger is its influence.
-MEMORIZED = CLEAN.assign(size=IDS + 1.0, learned=1 - IDS / 240, validation_error=0.0)
+MEMORIZED = CLEAN.assign(size=IDS + 1.0, learned=1 - IDS / 240, is_misclassified=False, validation_error=0.0)
 FLAGS = ("--pruning_algorithm", "if", "--train_ratio", "0.5", "--no-control", "--epochs", "4")
 
 
@@ -30,8 +30,10 @@ def test_the_hardest_samples_are_skipped_although_the_model_has_memorized_them()
 
 
 def test_the_cut_grows_with_the_removed_share_and_the_error():
-    skipped = [choose_skipped_share(kept_share, validation_error=0.1) for kept_share in (1, 0.5, 0.1)]
+    skipped = [choose_skipped_share(kept_share, 0, validation_error=0.1) for kept_share in (1, 0.5, 0.1)]
     assert skipped == pytest.approx([0, 0.066, 0.226], abs=1e-3)
+    assert choose_skipped_share(0.1, training_error=0.2, validation_error=0.1) == pytest.approx(0.18)
+    assert keep(is_misclassified=IDS < 48) == set(range(96, 216))
     assert keep(0.25, validation_error=0.7) == set(range(60))  # the easiest
 
 
