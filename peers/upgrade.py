@@ -35,7 +35,7 @@ FIRST_CONTINUED = 17
 FIRST_WITH_REMEDIES = 19
 FIRST_ALIKE = 18  # from this format on, --amp and the sums of prunings are as in this version
 FIRST_WITH_OWN_STATISTICS = 20  # it also added two exchanges, and changed the defaults that recall_defaults lists
-FIRST_WITH_LEARNING = 21  # from this format on, triage reads the learning record
+FIRST_WITH_LEARNING = 21  # from this format on, triage reads the learning record of large data
 LAST_WITH_RULES = 18  # up to this format, the reading of tables and texts named the format
 WARNING = "warning: "
 CHANGED_DEFAULTS = (
@@ -150,9 +150,9 @@ def list_simulation_notes(team_format: int) -> list[str]:
     return [f"the team file is of format {team_format}: this version trains in its own way, so results may differ"]
 
 
-def list_share_notes(team_format: int) -> list[str]:
+def list_share_notes(team_format: int, is_large: bool) -> list[str]:
     """Return the note that a share is not filled as the team's own version would have filled it."""
-    if team_format >= FIRST_WITH_LEARNING:
+    if team_format >= (FIRST_WITH_LEARNING if is_large else FIRST_ALIKE):
         return []
     return [f"the team is of format {team_format}, whose version may have kept other samples for this share"]
 

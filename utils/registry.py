@@ -345,7 +345,7 @@ class Selection(NamedTuple):
 SELECTION_RULES: dict[str, Any] = {  # a Selection, or a user's function (samples, count) -> ids
     "triage": Selection(
         "decentralized.pruning.rules.triage:keep_by_triage",
-        "removes harmful samples first, then wrong labels, then the hardest samples and those with scores near zero "
+        "removes harmful samples first, then wrong labels, then the hardest and least influential "
         "(if the data are small, it keeps a representative subset in place of that last step)",
         needs_classes=True, has_global_scope=True, has_label_check=True, has_harm_test=True, ignores_sign=True,
     ),

@@ -6,7 +6,7 @@ run, and goes on when the run gets more epochs. Its size is fixed.
 A step only copies its outputs. They are reduced for a block of steps at once, and the results stay on the device until
 a checkpoint fetches them. So no step waits for a GPU.
 
-Legend: m training samples in the order of the shards, K steps of a block, R rows, n of them, B batch, C classes,
+Legend: m training samples in the order of the shards, K batches of a block, R rows, n of them, B batch, C classes,
 d draws, H early draws, E draws whose error is kept.
 """
 
@@ -113,10 +113,10 @@ class Recorder:
         self.is_lost = False  # the run has begun without a record; a recorded graph may still write here
 
         self._outputs_RBC = torch.zeros(len(owned), width, classes, device=targets_n.device)
-        K = min(BLOCK_STEPS, max(1, BLOCK_FLOATS // self._outputs_RBC.numel()))
-        self._outputs_KRBC = self._outputs_RBC.new_zeros(K, *self._outputs_RBC.shape)
-        self._ids_KRB = np.full((K, len(owned), width), PADDING)
-        self._steps = 0  # of the block
+        K = len(owned) * min(BLOCK_STEPS, max(1, BLOCK_FLOATS // self._outputs_RBC.numel()))
+        self._outputs_KBC = self._outputs_RBC.new_zeros(K, width, classes)
+        self._ids_KB = np.full((K, width), PADDING)
+        self._filled = 0  # batches of the block
         self._waiting: list[tuple[np.ndarray, Tensor]] = []  # the places [d] and the results [3, d] of each block
 
     def put(self, outputs_nBC: Tensor, rows: slice | Tensor, first: int) -> None:
@@ -127,17 +127,22 @@ class Recorder:
 
     def add_step(self, ids_NB: Tensor, rows: list[int]) -> None:
         """Add the step that these rows have just made on their batches."""
-        self._outputs_KRBC[self._steps].copy_(self._outputs_RBC)
-        self._ids_KRB[self._steps, rows] = ids_NB.numpy()[self._owned.start : self._owned.stop][rows]
-        self._steps += 1
-        if self._steps == len(self._ids_KRB):
+        if self._filled + len(rows) > len(self._ids_KB):
             self._reduce_block()
-            if len(self._waiting) * self._ids_KRB.size > WAITING_DRAWS:
+            if len(self._waiting) * self._ids_KB.size > WAITING_DRAWS:
                 self._fetch()
+        outputs_nBC, ids_nB = self._outputs_RBC, ids_NB.numpy()[self._owned.start : self._owned.stop]
+        if len(rows) < len(self._owned):
+            outputs_nBC = outputs_nBC[send(torch.tensor(rows, dtype=torch.int64), outputs_nBC.device)]
+            ids_nB = ids_nB[rows]
+        slots = slice(self._filled, self._filled + len(rows))
+        self._outputs_KBC[slots] = outputs_nBC
+        self._ids_KB[slots] = ids_nB
+        self._filled = slots.stop
 
     def copy_tensors(self) -> dict[str, Tensor]:
         """Return the record for a checkpoint. The parts of several processes join to that of one."""
-        if self._steps:
+        if self._filled:
             self._reduce_block()
         self._fetch()
         return {PREFIX + name: torch.tensor(values) for name, values in self._learning._asdict().items()}
@@ -153,14 +158,14 @@ class Recorder:
 
     def _reduce_block(self) -> None:
         """Reduce the outputs to three numbers for a draw. Unused slots count too, since a shape may change the bits."""
-        ids_d = self._ids_KRB.ravel()
+        ids_d = self._ids_KB.ravel()
         labels_d = self._targets_n[send(torch.from_numpy(ids_d.clip(min=0)), self._targets_n.device)]
-        self._waiting.append((self._place_n[ids_d], measure_draws(self._outputs_KRBC.flatten(0, 2), labels_d)))
+        self._waiting.append((self._place_n[ids_d], measure_draws(self._outputs_KBC.flatten(0, 1), labels_d)))
         self._start_block()
 
     def _start_block(self) -> None:
-        self._ids_KRB.fill(PADDING)
-        self._steps = 0
+        self._ids_KB.fill(PADDING)
+        self._filled = 0
 
     def _fetch(self) -> None:
         """Add the waiting draws to the record, except those of a worker whose outputs are no longer finite."""

@@ -367,7 +367,7 @@ class Run:
         """Return a Series with the score of each sample. A positive score means that the sample helped the model.
 
         Samples that were not trained on get NaN. ``method`` is "cascade", "dice", "delete", "if", "kfac", "el2n",
-        "forgetting", "random" or your own method. ``flags`` are flags of ``main_pruned.py``.
+        "forgetting", "margin", "grand", "random" or your own method. ``flags`` are flags of ``main_pruned.py``.
         The default is "cascade", or "if" where cascade's scores would be wrong. The Series is named after its method.
         """
         if method is None:
@@ -494,8 +494,9 @@ class Run:
         none, or if the new model has a higher Brier score on the validation set and no clearly higher accuracy.
 
         The default ``selection`` of a classifier is ``"triage"``: it removes these samples first. Of the rest, it keeps
-        the most influential samples, or a cover if few stay. Other tasks use ``"cover"``. You can also pass
-        ``"grow"``, ``"top"``, ``"ccs"`` or your own function.
+        the most influential samples except the hardest, or a cover if the data are small. Other tasks use ``"cover"``.
+        You can also pass ``"grow"``, ``"top"``, ``"ccs"``, ``"dual"``, ``"herding"``, ``"kcenter"`` or your own
+        function.
 
         ``model_B`` trains another network on the kept samples. It takes all that ``model`` takes in ``train``.
 

@@ -152,7 +152,7 @@ def describe_own_choice(
     notes = []
     if request.share != AUTO and request.share < 1:
         notes += describe_triage({triage.choose_rule(request): [request.share]}, method)
-        notes += list_share_notes(team_format)
+        notes += list_share_notes(team_format, is_large="learned" in table)
     if len(unsound_ids := table.index[~triage.find_sound(table)].to_numpy()):
         harmful_by = method if table.is_harmful.any() else None
         share = format_share(request.share)

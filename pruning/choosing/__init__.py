@@ -2,6 +2,7 @@
 
     kept_samples.py     the steps from a method's scores to the kept ids
     sample_table.py     the table, and what else a selection gets of a run
+    learned_samples.py  its columns from the learning record
     stored_harm.py      the test of harm (attribution/harm.py) on a simulated run
     short_trainings.py  the trainings of --selection grow
     stored_tables.py    the table of each pruning, for scores.csv

@@ -155,13 +155,14 @@ def test_a_brief_label_check_removes_the_stored_samples(copied):
 
 
 @pytest.mark.slow
-def test_a_finished_pruning_keeps_its_samples_and_a_new_one_does_without_a_record(copied, capsys):
-    run, words = copied("9de65e4/influential")
-    kept = run / "stage2_if_0.75/kept_samples.txt"
+def test_a_finished_pruning_keeps_its_samples_and_a_new_one_does_without_a_record(copied, capsys, monkeypatch):
+    monkeypatch.setattr("decentralized.pruning.rules.influential.FEWEST_SAMPLES", 1)  # the stored one is a cover
+    run, words = copied("94be99e/best")
+    kept = run / "stage2_if_0.8/kept_samples.txt"
     then = kept.read_text()
-    flags = [*words[2:], "--stage1_dir", str(run), *"--pruning_algorithm if --train_ratio 0.75 --no-control".split()]
+    flags = [*words[2:], "--stage1_dir", str(run), *"--pruning_algorithm if --train_ratio 0.8 --no-control".split()]
     assert main_pruned.main([*flags, "--resume"]) == 0
-    assert kept.read_text() == then and "triage kept the most influential samples" in capsys.readouterr().out
+    assert kept.read_text() == then and "triage kept a representative subset" in capsys.readouterr().out
     assert main_pruned.main([*flags, "--overwrite"]) == 0
     assert kept.read_text() != then and "triage kept the most influential samples" in capsys.readouterr().out
 

@@ -110,10 +110,10 @@ def test_a_resumed_run_and_a_replay_without_stage_1_have_the_same_bits(continued
         ("--scheduler multistep --milestones 2 3 --warmup_step 8", {"milestones": (0.5, 0.75), "warmup_step": 2}),
         ("--scheduler exponential --gamma 0.5 --stage2_epochs 2", {"milestones": (0.5, 1, 1.5), "epochs": 2}),
         ("--max_rounds 6 --restarts 1", {"epochs": 0.5, "max_rounds": None, "restarts": ()}),
-        ("--warmup_step 8 --stage2_epochs 1 --stage2_from initial", {"warmup_step": 8}),
+        ("--warmup_step 8 --stage2_epochs 1 --stage2_from initial", {"warmup_step": 2}),
     ],
 )
-def test_the_schedule_shrinks_only_if_it_continues(tmp_path, flags, expected):
+def test_the_schedule_shrinks_with_the_stage(tmp_path, flags, expected):
     config = configure_stage2(open_run(tmp_path, "--epochs", "4", *CONTINUE, *flags.split()), 1.0, None)
     assert {name: getattr(config, name) for name in expected} == expected
 

@@ -78,7 +78,9 @@ def test_the_run_is_the_same_over_processes(alone, tmp_path, processes):
         left, right = (final(folder / name / "stage1") for folder in (alone, tmp_path))
         assert left.keys() == right.keys()
         for tensor in left:
-            if name in MEAN:
+            if name in MEAN and tensor.startswith("learning."):  # float16 magnifies the other rounding
+                torch.testing.assert_close(left[tensor], right[tensor], rtol=2e-3, atol=1e-4, msg=f"{name} {tensor}")
+            elif name in MEAN:
                 torch.testing.assert_close(left[tensor], right[tensor], rtol=1e-5, atol=1e-6, msg=f"{name} {tensor}")
             else:
                 assert torch.equal(left[tensor], right[tensor]), (name, tensor)

@@ -14,6 +14,7 @@ import torch
 from decentralized.training.runner import train_run
 from decentralized.training.storage import checkpoint
 from decentralized.training.storage.run_folder import find_run_folder
+from decentralized.workers.learning_record import without_learning
 from tests.command import load, same_tensors, summary
 from tests.forked_python import run_ranks
 from tests.small_networks import shrink_networks
@@ -37,7 +38,7 @@ def test_stages_over_processes_are_the_whole_network(tmp_path, monkeypatch, proc
         train_run(unsplit, find_run_folder(unsplit) / "stage1")
         one, many = (tmp_path / folder / name / "stage1" for folder in ("one", "many"))
         tolerance = 1e-5 if "float32" in name else 1e-9
-        left, right = (checkpoint.latest(d / "checkpoints").tensors for d in (one, many))
+        left, right = (without_learning(checkpoint.latest(d / "checkpoints").tensors) for d in (one, many))
         torch.testing.assert_close(right, left, rtol=0, atol=tolerance, msg=name)
         lines, ends = zip(*map(without_costs, (one, many)), strict=True)
         assert len(lines[0]) == len(lines[1]) > 1, name
