@@ -35,7 +35,8 @@ RECORD = "learning record"
 def attach_learning(job: Job, tensors: Mapping[str, Tensor]) -> None:
     """Give a finished job the record among these tensors, if its steps have written one."""
     if (stored := read_learning(tensors)) and stored.draws_m.any():
-        job.once(RECORD, list).append(Learning(*(values.copy() for values in stored)))
+        records: list[Learning] = job.once(RECORD, list)
+        records.append(Learning(*(values.copy() for values in stored)))
 
 
 def get_learning(job: Job) -> Learning | None:
