@@ -142,7 +142,7 @@ class StageFlags:
         "--pruning_algorithm or --methods if you name any. Stage 2 reuses a finished stage 1", check=STAGE,
     )
     stage1_dir: str | None = flag(
-        None, help="score this finished run (results/NAME), using its settings. The results are written to the same "
+        None, help="score this finished run (results/NAME) as it is. The results are written to the same "
         "run folder", metavar="FOLDER",
     )
 
