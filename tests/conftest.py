@@ -19,6 +19,7 @@ from types import SimpleNamespace
 
 gc.set_threshold(20_000, 10, 10)  # imports and parsers make many objects that stay
 os.environ["OMP_NUM_THREADS"] = "1"
+os.environ["CUDA_VISIBLE_DEVICES"] = ""  # the pinned bits are a CPU's; make test-gpu checks a GPU
 os.environ["PYTHONWARNINGS"] = "error:the stored model is not the one that was tested"
 # Neither the terminal nor the locale reaches the processes that run the tests. A test of one of them sets it itself.
 os.environ.pop("COLUMNS", None)

@@ -58,9 +58,14 @@ def piece_size(samples: Samples, model: nn.Module | None = None) -> int:
     """Samples that are evaluated at once."""
     if devices.is_accelerator(samples.targets_n.device):
         return LARGEST_PIECE
-    each = samples.inputs_n[0].numel() * (TOKEN if len(samples.shape) == 1 else 1)
-    size = max(1, min(LARGEST_PIECE, PIECE // each))
+    size = count_small_piece(samples)
     return size if model is None else limit_batch(model, size)
+
+
+def count_small_piece(samples: Samples) -> int:
+    """Return how many of these samples are as large as PIECE, on any device."""
+    each = samples.inputs_n[0].numel() * (TOKEN if len(samples.shape) == 1 else 1)
+    return max(1, min(LARGEST_PIECE, PIECE // each))
 
 
 @contextlib.contextmanager

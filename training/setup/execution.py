@@ -22,7 +22,7 @@ from decentralized.utils.process.command import undo_at_end
 from decentralized.utils.process.devices import keep_products_exact, make_cudnn_deterministic, set_tf32
 from decentralized.utils.process.machine import cores
 from decentralized.utils.registry import OPTIMIZERS, load
-from decentralized.workers.derivatives import piece_size
+from decentralized.workers.derivatives import count_small_piece
 from decentralized.workers.engines.engine import IN_PARTS, Engine, cuts_batches
 from decentralized.workers.optimizers import Optimizer
 from decentralized.workers.parallel import distributed
@@ -148,7 +148,7 @@ def choose_new_execution(config: Config, model: nn.Module, samples: Samples, bat
     if config.engine == "auto":
         engine = adapt_engine(engine, device.type, may_record=not config.ledger)  # a signed run cannot fall back
     parts = choose_batch_parts(config, model, samples, batches, engine, threads * processes)
-    largest_pass = max(BATCHES_A_PASS * config.batch_size, piece_size(samples))
+    largest_pass = max(BATCHES_A_PASS * config.batch_size, count_small_piece(samples))
     is_winograd = distributed.share_json(channels_last and choose_winograd(config, model, device))
     return Execution(
         name_device(device), engine, threads, channels_last, parts, largest_pass=largest_pass, winograd=is_winograd,
