@@ -8,7 +8,7 @@ RUN := OMP_NUM_THREADS=1 $(VENV)/bin/python
 # With uv, from where the user's pip would install; with pip where uv fails.
 INSTALL := $(VENV)/bin/python requirements/install.py -c requirements/constraints.txt
 
-.PHONY: help demo example-air example-defects example-speech example-text homogeneous ledger peers privacy test test-fast test-all test-release test-numpy1 test-numpy1-all test-federated test-slurm test-anvil test-split test-report lint docs reference federated clean
+.PHONY: help demo example-air example-defects example-speech example-text homogeneous ledger peers privacy test test-fast test-all test-release test-gpu test-numpy1 test-numpy1-all test-federated test-slurm test-anvil test-split test-report lint docs reference federated clean
 
 help:  ## list these targets
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / {printf "make %-16s %s\n", $$1, $$2}' Makefile
@@ -104,6 +104,9 @@ test-all: $(VENV)/dev $(VENV)/homogeneous $(VENV)/ledger $(VENV)/privacy $(VENV)
 
 test-release: $(VENV)/dev $(VENV)/homogeneous $(VENV)/ledger $(VENV)/privacy  ## before a release: the benchmarks' quality, and the further cases of slow tests
 	$(RUN) -m pytest $(TESTS) -n auto --dist worksteal -m "release and not anvil and not mesh and not browser"
+
+test-gpu: $(VENV)/core  ## on a GPU: compare it with the CPU, and prune with each named network; all other tests hide it
+	$(RUN) -m benchmarks.device.gpu --quick --only correctness pruning synchronizations resume
 
 $(VENV)/slurm: $(VENV)/core requirements/slurm.txt
 	$(INSTALL) -r requirements/slurm.txt

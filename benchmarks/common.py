@@ -78,6 +78,10 @@ class Probe:
             raise RuntimeError(f"a measuring process failed:\n{failure}")
         return answer
 
+    def kill(self) -> None:
+        """End the process at once, which fails whoever waits for it."""
+        self._process.kill()
+
     def close(self) -> None:
         """End the process."""
         self._connection.close()

@@ -1,23 +1,25 @@
 """Ten minutes that certify a GPU for this project.
 
     python -m benchmarks.device.gpu                          everything, on the first GPU
-    python -m benchmarks.device.gpu --only correctness speed-gossip
-    python -m benchmarks.device.gpu --quick --device cuda:1  small sizes: does it run at all
+    python -m benchmarks.device.gpu --only correctness speed-rounds
+    python -m benchmarks.device.gpu --quick --device cuda:1  small sizes, as in make test-gpu
     python -m benchmarks.device.gpu --quick --device cpu     no certificate: tries the command itself, without a GPU
 
-In this order: what a GPU computes is what a CPU computes; steps do not wait; speed against its bars; how busy
-main.py keeps it; scores; kill and resume. Each check has processes of its own and a limit in seconds, so that
-one that fails, crashes or hangs leaves the others alone. The record is written after every figure.
+The checks run side by side: a GPU computes what a CPU computes, each named network is pruned, steps do not wait, and a
+killed run resumes. Then the timings run one after the other: rounds beside the textbook loop and a central network, and
+the steps of a whole main_pruned.py. Each check has processes of its own and a limit in seconds, so that one that fails,
+crashes or hangs leaves the others alone. The record is written after every figure.
 """
 
 from __future__ import annotations
 
-import multiprocessing
+import queue
 import re
 import threading
 import time
 import traceback
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from typing import Any
 
@@ -29,49 +31,74 @@ from decentralized.benchmarks.harness import Ended, OwnOptions, Report, benchmar
 from decentralized.benchmarks.speed.bars import judged
 from decentralized.training.setup.execution import find_device
 from decentralized.utils.errors import UsageError, unknown_name
+from decentralized.utils.process.machine import cores
+
+MIB_A_CHECK = 4096  # of the device's memory
 
 
 class Options(OwnOptions):
     device: str = option("cuda", "cuda, cuda:K, or cpu with --quick")
     only: tuple[str, ...] = option((), "checks whose names begin so")
     quick: bool = option(False, "small sizes; the figures of speed mean little")
+    data: str = option("--dataset_name cifar10 --download", "the flags for the data of whole commands, as one word")
     list: bool = option(False, "print the names of the checks, and stop")
     out: str | None = option(None, "JSON file to write; by default results/benchmarks/gpu-DEVICE.json")
 
 
-def run_check(check: Check, options: Options, record: dict[str, Any]) -> Report:
-    """Add the check's figures to the record, and yield both as each comes. Whatever goes wrong is a result too."""
-    result: dict[str, Any] = {"ok": False, "failure": None, "seconds": None, "figures": []}
-    record["checks"][check.name], start = result, time.monotonic()
-    task = Task(options.device, options.quick, options.folder / check.name, start + check.seconds)
-    task.folder.mkdir()
-    with time_limit(check.seconds) as expired:
+def run_checks(checks: Sequence[Check], at_once: int, options: Options, record: dict[str, Any]) -> Report:
+    """Run so many checks at once. Add their figures to the record, and yield both as each comes."""
+    news: queue.SimpleQueue[tuple[str, dict[str, Any]]] = queue.SimpleQueue()
+    for check in checks:
+        record["checks"][check.name] = {"ok": False, "failure": None, "seconds": None, "figures": []}
+    threads = ThreadPoolExecutor(at_once)
+    try:
+        running = {check.name: threads.submit(run_check, check, options, news.put) for check in checks}
+        while running:
+            name, item = news.get()
+            result = record["checks"][name]
+            if "what" in item:
+                result["figures"].append(item)
+                yield judged(item, name, item["what"])
+            else:
+                running.pop(name).result()  # Ctrl-C ends the command
+                result |= item
+                result["ok"] = result["failure"] is None and all(figure["ok"] for figure in result["figures"])
+                if result["failure"]:
+                    yield f"failed  {name}: {result['failure']}"
+            yield record
+    finally:
+        threads.shutdown(cancel_futures=True)
+
+
+def run_check(check: Check, options: Options, tell: Callable[[tuple[str, dict[str, Any]]], None]) -> None:
+    """Tell each figure of a check, and at last how it has ended. Whatever goes wrong is a result too."""
+    ending: dict[str, Any] = {}
+    start = time.monotonic()
+    task = Task(options.device, options.quick, options.folder / check.name, start + check.seconds, options.data)
+    with time_limit(task) as expired:
         try:
+            task.folder.mkdir()
             for figure in check.measure(task):
-                result["figures"].append(figure)
-                yield judged(figure, check.name, figure["what"])
-                yield record
+                tell((check.name, figure))
         except Exception as error:
             late = f"not done after {check.seconds:g} s: " if expired.is_set() else ""
-            result |= {"failure": late + reason(str(error)), "traceback": traceback.format_exc()}
-            yield f"failed  {check.name}: {result['failure']}"
-    result["seconds"] = time.monotonic() - start
-    result["ok"] = result["failure"] is None and all(figure["ok"] for figure in result["figures"])
-    yield record
+            ending = {"failure": late + reason(str(error)), "traceback": traceback.format_exc()}
+        finally:
+            tell((check.name, ending | {"seconds": time.monotonic() - start}))
 
 
 @contextmanager
-def time_limit(seconds: float) -> Iterator[threading.Event]:
-    """After so many seconds the measuring processes of this one are killed, which fails whoever waits for them; the
-    event says that it was for this reason."""
+def time_limit(task: Task) -> Iterator[threading.Event]:
+    """At its deadline the measuring processes of a task are killed, which fails whoever waits for them; the event says
+    that it was for this reason."""
     expired = threading.Event()
 
     def expire() -> None:
         expired.set()
-        for process in multiprocessing.active_children():
-            process.kill()
+        for probe in task.probes:
+            probe.kill()
 
-    timer = threading.Timer(seconds, expire)
+    timer = threading.Timer(task.seconds_left(), expire)
     timer.daemon = True
     timer.start()
     try:
@@ -124,10 +151,12 @@ def main(options: Options) -> Report:
     record |= {"ok": False, "complete": False, "checks": {}}
     yield record
     yield format_machine(record["machine"])
-    for check in checks:
-        yield from run_check(check, options, record)
+    start = time.monotonic()
+    at_once = max(1, min(cores(), int(machine_memory(device) // MIB_A_CHECK)))
+    yield from run_checks([check for check in checks if not check.is_timed], at_once, options, record)
+    yield from run_checks([check for check in checks if check.is_timed], 1, options, record)
     missed = [name for name, result in record["checks"].items() if not result["ok"]]
-    record |= {"ok": not missed, "complete": True, "seconds": sum(r["seconds"] for r in record["checks"].values())}
+    record |= {"ok": not missed, "complete": True, "seconds": time.monotonic() - start}
     yield record
     verdict = f"not met: {', '.join(missed)}" if missed else "all met"
     yield f"\n{verdict}; {record['seconds']:.0f} s; {options.out}"

@@ -1,4 +1,4 @@
-"""The checks of ``benchmarks.device.gpu``, in the order in which they run.
+"""The checks of ``benchmarks.device.gpu``, in the order in which they begin.
 
 A check is a function of a :class:`Task` that yields its figures one by one, so that those it has are kept when it
 fails. What touches the GPU runs in processes of its own (common.Probe, or main.py itself): an error that poisons
@@ -10,13 +10,12 @@ Legend: N workers, D floats a row.
 from __future__ import annotations
 
 import contextlib
-import dataclasses
 import signal
 import subprocess
 import sys
 import time
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
 from statistics import median
@@ -26,13 +25,13 @@ import safetensors.torch
 import torch
 
 from decentralized.benchmarks.common import MIB, Probe, median_ratio, take_turns
+from decentralized.benchmarks.device import command_steps, round_times
 from decentralized.benchmarks.device.gpu_probes import (
     DATA,
     agreement,
     averaging_error,
     bytes_moved,
     cascade_scores,
-    command_times,
     default_agreement,
     default_waits,
     gossip_times,
@@ -40,8 +39,7 @@ from decentralized.benchmarks.device.gpu_probes import (
 )
 from decentralized.benchmarks.scores.influence_probes import Case, scored_run
 from decentralized.benchmarks.speed.bars import CERTIFICATE
-from decentralized.benchmarks.speed.training import measure_row
-from decentralized.benchmarks.speed.training_probes import BATCH, Setting, bare_loop, build_model, fleet_rounds
+from decentralized.benchmarks.speed.training_probes import Setting, build_model, fleet_rounds
 from decentralized.storage.run_files import read_metrics, read_result
 from decentralized.workers.engines.row_layout import RowLayout
 from decentralized.workers.engines.step_graph import GRAPHED_ROWS
@@ -49,31 +47,40 @@ from decentralized.workers.engines.step_graph import GRAPHED_ROWS
 PROJECT = Path(__file__).parents[2]
 # On grey images, the quick networks have layers of odd sizes. Many small MLPs are batched.
 COMMANDS = ("--model resnet_quick --num_workers 4 --batch_size 8", "--model mlp --num_workers 64 --min_shard 2")
+NETWORKS = ("resnet18", "resnet50", "squeezenet", "resnet_quick")
+LARGE_BATCH = 64
 Figures = Iterator[dict[str, Any]]
 
 
 @dataclass(frozen=True)
 class Task:
     """What a check gets: the device, whether sizes are small, an empty folder, and when it must be done
-    (``time.monotonic()``)."""
+    (``time.monotonic()``). ``data``: the flags that name the data of whole commands."""
 
     device: str
     quick: bool
     folder: Path
     deadline: float
+    data: str = ""
+    probes: list[Probe] = field(default_factory=list)
+
+    def start(self, build: Callable[..., Callable[..., Any]], *arguments: Any) -> Probe:
+        """Start a measuring process, which is killed at the deadline."""
+        self.probes.append(Probe(build, *arguments))
+        return self.probes[-1]
 
     @property
     def on_gpu(self) -> bool:
         return self.device != "cpu"
 
-    def speed_claim(self, name: str) -> str | None:
+    def speed_claim(self, name: str | None) -> str | None:
         """The name of a claim on time or memory, which small sizes, or a CPU, need not meet."""
         return name if self.on_gpu and not self.quick else None
 
     @property
     def turns(self) -> tuple[float, int]:
         """Seconds that each side is measured, and turns that they are split into."""
-        return (0.2, 2) if self.quick else (5.0, 5)
+        return (0.2, 2) if self.quick else (1.5, 3)
 
     def seconds_left(self) -> float:
         """Until the check must be done."""
@@ -83,12 +90,13 @@ class Task:
 @dataclass(frozen=True)
 class Check:
     """``measure(task)`` yields figures. ``seconds``: what it may take before it is ended. ``on_cpu``: whether it has
-    something to say without a GPU (then only that the command works)."""
+    something to say without a GPU (then only that the command works). ``is_timed``: whether it must run alone."""
 
     name: str
     measure: Callable[[Task], Figures]
     seconds: float
     on_cpu: bool = False
+    is_timed: bool = False
 
 
 def figure(what: str, value: float, claim: str | None = None, **details: Any) -> dict[str, Any]:
@@ -103,7 +111,7 @@ def figure(what: str, value: float, claim: str | None = None, **details: Any) ->
 
 def correctness(task: Task, network: str) -> Figures:
     """Engines against the loop, and the GPU's loop against the CPU's, in float64; again after eight fleets."""
-    with Probe(agreement, network, task.device) as probe:
+    with task.start(agreement, network, task.device) as probe:
         for moment in ("at first", "after eight fleets"):
             kinds = DATA[:1] if task.quick and moment != "at first" else DATA
             answers = {data: probe(data) for data in kinds}
@@ -125,13 +133,13 @@ def pair_figure(what: str, answers: dict[str, dict[str, Any]]) -> dict[str, Any]
 def check_defaults(task: Task) -> Figures:
     """Compare commands with the CPU, under their defaults: unequal batches, shared statistics and adjusted logits."""
     for flags in COMMANDS:
-        with Probe(default_agreement, flags, task.device) as probe:
+        with task.start(default_agreement, flags, task.device) as probe:
             yield pair_figure(f"{flags} = on the CPU", {"digits": probe()})
 
 
 def check_averaging(task: Task) -> Figures:
     """Average equal rows in float32, which must keep them, although the program has asked for TensorFloat-32."""
-    with Probe(averaging_error, task.device) as probe:
+    with task.start(averaging_error, task.device) as probe:
         yield figure("change of equal rows by averaging in float32", probe(), "averaging")
 
 
@@ -149,19 +157,29 @@ def compare_precisions(task: Task) -> Figures:
         yield figure(f"test {metric} under --amp against float32", difference, f"amp_{metric}", **values)
 
 
+def prune_briefly(task: Task, network: str) -> Figures:
+    """Train a network on the digits, score it by IF, DICE and Delete, prune, train again, and draw the report."""
+    size = "--epochs 5 --amp" if task.on_gpu else "--epochs 1 --num_workers 2 --max_train 60"
+    flags = f"--model {network} {size} --pruning_algorithm if dice delete --train_ratio 0.8 --run_name run --quiet"
+    command = [sys.executable, "main_pruned.py", *flags.split(), "--device", task.device]
+    finish(task, [*command, "--results_dir", str(task.folder)])
+    for stage in sorted(task.folder.glob("run/**/stage[12]*/summary.json")):
+        yield figure(f"test accuracy of {stage.parent.name}", read_result(stage.parent)["test_accuracy"])
+
+
 # ---- 2. synchronizations -------------------------------------------------------------------------------------
 
 
 def waiting(task: Task) -> Figures:
     """How often a step, and a round as the trainer runs it, make the CPU wait for the GPU."""
     for model, engine in (("cnn", "loop"), ("cnn", "graph"), ("mlp", "vmap")):
-        with Probe(synchronizations, model, engine, task.device) as probe:
+        with task.start(synchronizations, model, engine, task.device) as probe:
             for what in ("step", "step, all options", "round"):
                 where = probe(what)
                 lines = "".join(f"; {place} x {count}" for place, count in where.items())
                 yield figure(f"waits in a {what} ({model}, {engine}){lines}", sum(where.values()), "waits", where=where)
     for flags in COMMANDS:
-        with Probe(default_waits, flags, task.device) as probe:
+        with task.start(default_waits, flags, task.device) as probe:
             where = probe()
         yield figure(f"waits in a round of {flags}", sum(where.values()), "waits", where=where)
 
@@ -169,23 +187,55 @@ def waiting(task: Task) -> Figures:
 # ---- 3. speed ------------------------------------------------------------------------------------------------
 
 
-def against_one_model(task: Task, amp: bool) -> Figures:
-    """16 ResNet18 against one at 16 times the batch; channels_last, as runs have it."""
-    N = 2 if task.quick else 16
-    setting = Setting("resnet18", task.device, "graph", channels_last=True, amp=amp)
-    with Probe(bare_loop, setting.bare(), 1, BATCH * N) as joint:
-        row = measure_row(setting, N, 1, {"limit": [joint]}, *task.turns)
-    what = f"{N} ResNet18 over one at batch {BATCH * N}, {setting.layout}"
-    yield figure(what, row["ratio_limit"], task.speed_claim("one_model"), row=row)
+def compare_rounds(task: Task) -> Figures:
+    """Time the rounds of each network beside the textbook loop and a central network, at two sizes of the batch."""
+    builders = {
+        "our rounds": round_times.time_our_rounds,
+        "textbook loop": round_times.time_textbook_loop,
+        "central network": round_times.time_central_network,
+    }
+    cases = []
+    for network in NETWORKS if task.on_gpu else NETWORKS[-1:]:
+        cases.append((network, round_times.parse_flags(network, None, task.device).batch_size))
+    if not task.quick:
+        cases.append(("resnet18", LARGE_BATCH))
+    claims = {(*cases[0], "textbook loop"): "textbook", ("resnet18", LARGE_BATCH, "central network"): "central"}
+    seconds, repeats = task.turns
+    failures = []
+    with contextlib.ExitStack() as processes:
+        probes = {
+            case: {name: processes.enter_context(task.start(one, *case, task.device)) for name, one in builders.items()}
+            for case in cases
+        }
+        for sides in probes.values():  # they build side by side, and nothing is timed until all are ready
+            for name in list(sides):
+                try:
+                    sides[name].wait()
+                except RuntimeError as error:
+                    failures.append(error)
+                    del sides[name]
+        for (network, size), sides in probes.items():
+            rates = take_turns({name: partial(probe, seconds / repeats) for name, probe in sides.items()}, repeats)
+            for name, rate in rates.items():
+                yield figure(f"images a second, {name} of {network}, batches of {size}", median(rate))
+                if name != "our rounds" and "our rounds" in rates:
+                    claim = task.speed_claim(claims.get((network, size, name)))
+                    yield figure(f"our rounds over the {name}", median_ratio(rates["our rounds"], rate), claim)
+    if failures:
+        raise failures[0]
 
 
-def graph_over_loop(task: Task) -> Figures:
-    """What recording the steps gains for the CNN."""
-    N = 4 if task.quick else 16
-    graph = Setting("cnn", task.device, "graph", channels_last=True)
-    with Probe(fleet_rounds, dataclasses.replace(graph, engine="loop"), N, 1) as loop:
-        row = measure_row(graph, N, 1, {"loop": [loop]}, *task.turns)
-    yield figure(f"graph over loop, {N} CNN workers", row["ratio_loop"], task.speed_claim("graph"), row=row)
+def compile_central_network(task: Task) -> Figures:
+    """Time what torch.compile adds to the central ResNet18."""
+    seconds, repeats = task.turns
+    start = partial(task.start, round_times.time_central_network, "resnet18", LARGE_BATCH, task.device)
+    with start(True) as compiled, start(False) as plain:
+        compiled.wait()
+        plain.wait()
+        sides = {"compiled": partial(compiled, seconds / repeats), "plain": partial(plain, seconds / repeats)}
+        rates = take_turns(sides, repeats)
+    what = f"compiled over plain central network of resnet18, batches of {LARGE_BATCH}"
+    yield figure(what, median_ratio(rates["compiled"], rates["plain"]), rates=rates)
 
 
 def thousand(task: Task) -> Figures:
@@ -194,7 +244,7 @@ def thousand(task: Task) -> Figures:
     sizes, peaks = (8, 16) if task.quick else (GRAPHED_ROWS, 1024), []
     for N in sizes:
         setting = Setting("cnn", task.device, "graph", channels_last=True)
-        with Probe(fleet_rounds, setting, N, 1) as fleet:
+        with task.start(fleet_rounds, setting, N, 1) as fleet:
             answer = fleet(task.turns[0])
         yield figure(f"node-steps a second of {N} CNN workers", answer["rate"], peak_mib=answer["peak_memory"])
         peaks.append(answer["peak_memory"] * MIB / 4 / RowLayout(build_model("cnn")).D)
@@ -208,7 +258,7 @@ def gossip_bandwidth(task: Task) -> Figures:
     seconds, repeats = task.turns
     for model, N in (("mlp", 8),) if task.quick else (("cnn", 256), ("resnet18", 16)):
         row_bytes = 4 * RowLayout(build_model(model)).D
-        with Probe(gossip_times, Setting(model, task.device, "loop"), N) as probe:
+        with task.start(gossip_times, Setting(model, task.device, "loop"), N) as probe:
             sides = {mode: partial(probe, mode, seconds / repeats / len(modes)) for mode in modes}
             turns = take_turns(sides, repeats, enough=seconds)
         moved = {mode: bytes_moved(mode, N, row_bytes) for mode in modes}
@@ -225,30 +275,37 @@ def gossip_bandwidth(task: Task) -> Figures:
 # ---- 4. the command ------------------------------------------------------------------------------------------
 
 
-def busy_share(task: Task) -> Figures:
-    """The share of main.py's time in which the GPU is at work: kernels' time from a profiled run, over the time of
-    runs without the profiler, which slows the CPU's part."""
-    flags = ["--model", "cnn", "--num_workers", "16", "--batch_size", "16", "--min_shard", "5", "--no-plots", "--quiet"]
-    flags += ["--epochs", "2" if task.quick else "10", "--device", task.device, "--results_dir", str(task.folder)]
-    with Probe(command_times, flags) as probe:
-        probe("first", False)  # pays for libraries and their choice of kernels
-        plain = [probe(f"plain-{i}", False) for i in range(3)]
-        profiled = probe("profiled", True)
-    for part in ("training", "command"):
-        share = profiled["busy"] / median(answer[part] for answer in plain)
-        yield figure(f"share of main.py's {part} in which the GPU works", share, plain=plain, profiled=profiled)
+def split_command(task: Task, network: str, epochs: int, claim: str) -> Figures:
+    """Time the steps of main_pruned.py. Its stage 2 is short, since it has the rounds of stage 1."""
+    data = "--max_train 200" if task.quick else task.data
+    epochs = 2 if task.quick else epochs
+    flags = f"{data} --model {network} --epochs {epochs} --train_ratio 0.5 --stage2_epochs 1".split()
+    flags += ["--amp" if task.on_gpu else "--no-amp", "--results_dir", str(task.folder)]
+    with task.start(command_steps.time_pruning, flags, task.device) as probe:
+        steps = probe()
+    for step in steps:
+        busy = "" if step["busy"] is None else f" (the GPU works in {step['busy']:.0%})"
+        yield figure(f"seconds {'. ' * step['depth']}{step['name']}{busy}", step["seconds"], busy=step["busy"])
+    rounds = next(step for step in steps if step["name"] == command_steps.ROUNDS)
+    choosing = sum(step["seconds"] for step in steps if step["name"] in command_steps.CHOOSING)
+    figures = {
+        "busy": ("share of the training in which the GPU works", rounds["busy"]),
+        "epochs": ("epochs that IF, DICE, Delete and the selection take", epochs * choosing / rounds["seconds"]),
+    }
+    for name, (what, value) in figures.items():
+        if value is not None:
+            yield figure(what, value, task.speed_claim(name if name == claim else None))
 
 
 # ---- 5. scores -----------------------------------------------------------------------------------------------
 
 
 def scoring(task: Task) -> Figures:
-    """The scores of ``cascade`` against the CPU's, then what they cost."""
-    yield from scores_agree(task)
+    """What the scores of ``cascade`` cost."""
     images, samples = ("digits", 96) if task.quick else ("3x32x32", 768)
     case = Case("cnn", images, 4 if task.quick else 8, 32, samples, 2 if task.quick else 10, 0.1, "threads", True)
     parts = ("training", "pass", "cascade")
-    with Probe(scored_run, case, 1, 0.1, task.device) as probe:
+    with task.start(scored_run, case, 1, 0.1, task.device) as probe:
         sizes = probe()
         sides = {part: partial(probe, part) for part in parts}
         turns = take_turns(sides, task.turns[1], enough=task.seconds_left() / 2, at_least=2)
@@ -262,10 +319,10 @@ def scoring(task: Task) -> Figures:
 def scores_agree(task: Task) -> Figures:
     """The same scores from the CPU, in float64, with plain steps and recorded ones ('threads', on a CPU)."""
     cases = {e: Case("cnn", "digits", 4, 16, 192, 2, 0.05, e, False, "float64") for e in ("loop", "threads")}
-    with Probe(cascade_scores, cases["loop"], "cpu") as probe:
+    with task.start(cascade_scores, cases["loop"], "cpu") as probe:
         reference = torch.tensor(probe(), dtype=torch.float64)
     for engine, case in cases.items():
-        with Probe(cascade_scores, case, task.device) as probe:
+        with task.start(cascade_scores, case, task.device) as probe:
             scores = torch.tensor(probe(), dtype=torch.float64)
         worst = ((scores - reference).abs().max() / reference.abs().max()).item()
         name = "graph" if engine == "threads" and task.on_gpu else engine
@@ -320,7 +377,7 @@ def finish(task: Task, command: list[str]) -> None:
     with started(command) as process:
         errors = process.communicate(timeout=task.seconds_left())[1]
     if process.returncode != 0:
-        raise RuntimeError(f"main.py ended with code {process.returncode}: {reason(errors)}")
+        raise RuntimeError(f"{command[1]} ended with code {process.returncode}: {reason(errors)}")
 
 
 def reason(text: str) -> str:
@@ -345,19 +402,23 @@ def timeless(run_dir: Path) -> list[dict[str, Any]]:
 
 
 CHECKS = [
-    Check("correctness-mlp", partial(correctness, network="mlp"), 120, on_cpu=True),
-    Check("correctness-cnn", partial(correctness, network="cnn"), 120, on_cpu=True),
-    Check("correctness-batchnorm", partial(correctness, network="batchnorm"), 120, on_cpu=True),
-    Check("correctness-defaults", check_defaults, 120, on_cpu=True),
-    Check("correctness-averaging", check_averaging, 30, on_cpu=True),
-    Check("correctness-amp", compare_precisions, 120, on_cpu=True),
-    Check("synchronizations", waiting, 120),
-    Check("speed-resnet18", partial(against_one_model, amp=False), 75),
-    Check("speed-resnet18-bf16", partial(against_one_model, amp=True), 75),
-    Check("speed-cnn", graph_over_loop, 60, on_cpu=True),
-    Check("speed-thousand", thousand, 120, on_cpu=True),
-    Check("speed-gossip", gossip_bandwidth, 60, on_cpu=True),
-    Check("busy", busy_share, 75),
-    Check("cascade", scoring, 120, on_cpu=True),
-    Check("resume", kill_and_resume, 120, on_cpu=True),
+    Check("correctness-mlp", partial(correctness, network="mlp"), 240, on_cpu=True),
+    Check("correctness-cnn", partial(correctness, network="cnn"), 240, on_cpu=True),
+    Check("correctness-batchnorm", partial(correctness, network="batchnorm"), 240, on_cpu=True),
+    Check("correctness-defaults", check_defaults, 240, on_cpu=True),
+    Check("correctness-averaging", check_averaging, 120, on_cpu=True),
+    Check("correctness-amp", compare_precisions, 240, on_cpu=True),
+    Check("correctness-cascade", scores_agree, 240, on_cpu=True),
+    *(Check(f"pruning-{name}", partial(prune_briefly, network=name), 300, on_cpu=True) for name in NETWORKS),
+    Check("synchronizations", waiting, 240),
+    Check("resume", kill_and_resume, 240, on_cpu=True),
+    Check("speed-rounds", compare_rounds, 240, on_cpu=True, is_timed=True),
+    Check("speed-command-resnet18", partial(split_command, network="resnet18", epochs=10, claim="epochs"), 300,
+          is_timed=True),
+    Check("speed-command-resnet_quick", partial(split_command, network="resnet_quick", epochs=40, claim="busy"), 300,
+          on_cpu=True, is_timed=True),
+    Check("speed-compiled", compile_central_network, 240, is_timed=True),
+    Check("speed-thousand", thousand, 120, on_cpu=True, is_timed=True),
+    Check("speed-gossip", gossip_bandwidth, 60, on_cpu=True, is_timed=True),
+    Check("speed-cascade", scoring, 120, on_cpu=True, is_timed=True),
 ]

@@ -8,13 +8,10 @@ Legend: N workers, D floats a row, R rows.
 
 from __future__ import annotations
 
-import contextlib
 import gc
-import io
-import time
 import warnings
 from collections import Counter, deque
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable
 from dataclasses import replace
 from functools import cache
 from itertools import islice
@@ -24,7 +21,6 @@ from typing import Any
 import torch
 from torch import Tensor, nn
 
-from decentralized import main
 from decentralized.attribution.method import score_samples
 from decentralized.benchmarks.common import MIB, repeat_for, synchronize
 from decentralized.benchmarks.scores.influence_probes import Case, build_job
@@ -39,7 +35,6 @@ from decentralized.benchmarks.speed.training_probes import (
 from decentralized.communication.topology import build_topology
 from decentralized.data.core.batches import Batches
 from decentralized.scoring.recorded_run import RecordedRun
-from decentralized.training import trainer as training_trainer
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.measuring import round_losses as training_round_losses
 from decentralized.training.protocols.gossip import Gossip
@@ -272,63 +267,6 @@ def bytes_moved(mode: str, num_workers: int, row_bytes: int) -> int:
         return 2 * num_workers * row_bytes
     matrix = build_topology(mode, num_workers).mixing(0)
     return (num_workers + (num_workers if is_average(matrix) else matrix.nnz)) * row_bytes
-
-
-# ---- a command's GPU time ------------------------------------------------------------------------------------
-
-
-class TimedTrainer(training_trainer.Trainer):
-    """Measures its training (evaluations and checkpoints included): the wall time, and the GPU's with ``profile``."""
-
-    profile = False
-    seconds = busy = 0.0
-
-    def run(self) -> None:
-        """All rounds."""
-        synchronize(self.fleet.device)
-        recording = [torch.profiler.ProfilerActivity.CUDA] if self.profile else None
-        with torch.profiler.profile(activities=recording) if recording else contextlib.nullcontext() as profiler:
-            start = time.perf_counter()
-            super().run()
-            synchronize(self.fleet.device)
-            TimedTrainer.seconds = time.perf_counter() - start
-        TimedTrainer.busy = covered(kernels(profiler)) if recording else 0.0
-        if recording and TimedTrainer.busy == 0:
-            raise RuntimeError("PyTorch's profiler saw no kernel: CUPTI does not work here")
-
-
-def kernels(profiler: torch.profiler.profile) -> Iterator[tuple[float, float]]:
-    """Start and end, in seconds, of all that ran on a GPU."""
-    for event in profiler.events():
-        if event.device_type == torch.autograd.DeviceType.CUDA and not getattr(event, "is_user_annotation", False):
-            yield event.time_range.start / 1e6, event.time_range.end / 1e6
-
-
-def covered(intervals: Iterable[tuple[float, float]]) -> float:
-    """The length of the union of the intervals."""
-    total, until = 0.0, float("-inf")
-    for start, end in sorted(intervals):
-        total += max(0.0, end - max(start, until))
-        until = max(until, end)
-    return total
-
-
-def command_times(arguments: list[str]) -> Callable[[str, bool], dict[str, float]]:
-    """A function that runs main.py in this process under a run name: seconds of the command and of its training,
-    and with ``profile`` the seconds that the GPU was at work in the training."""
-    training_trainer.Trainer = TimedTrainer
-
-    def measure(run_name: str, profile: bool) -> dict[str, float]:
-        TimedTrainer.profile = profile
-        start = time.perf_counter()
-        with contextlib.redirect_stdout(io.StringIO()):  # what it reports is not the certificate's
-            code = main.main([*arguments, "--run_name", run_name])
-        if code != 0:
-            raise RuntimeError(f"main.py ended with code {code}")
-        elapsed = time.perf_counter() - start
-        return {"command": elapsed, "training": TimedTrainer.seconds, "busy": TimedTrainer.busy}
-
-    return measure
 
 
 # ---- scores --------------------------------------------------------------------------------------------------

@@ -40,8 +40,10 @@ CERTIFICATE = {  # what ``benchmarks.device.gpu`` asks of a GPU: (bound, whether
     "amp_loss": (0.05, True),
     "left": (1.0, True),  # MiB
     "waits": (0, True),
-    "one_model": (0.8, False),
-    "graph": (3.0, False),
+    "textbook": (10.0, False),  # times its speed
+    "central": (0.7, False),
+    "busy": (0.8, False),
+    "epochs": (5.0, True),  # that IF, DICE, Delete and the selection take together
     "rows": (4.3, True),  # parameters, gossip's second matrix, momentum, gathered neighbours; the batch twice
     "scoring": (4.5, True),
     "scores": (1e-6, True),

@@ -7,10 +7,10 @@ import os
 import signal
 import subprocess
 import sys
+import threading
 import time
 import warnings
 from pathlib import Path
-from types import SimpleNamespace
 
 import pytest
 import torch
@@ -18,6 +18,7 @@ import torch
 from decentralized.attribution.method import score_samples
 from decentralized.benchmarks.common import Probe, Stopwatch, median_ratio, repeat_for, take_turns
 from decentralized.benchmarks.device import gpu, gpu_probes
+from decentralized.benchmarks.device.command_steps import Step, describe_step, time_pruning
 from decentralized.benchmarks.device.gpu_checks import CHECKS, Check, Task, figure, finish, pair_figure, reason
 from decentralized.benchmarks.scores.influence_probes import Case, ScoredRun
 from decentralized.benchmarks.speed.bars import check_bars, describe, judged
@@ -25,7 +26,6 @@ from decentralized.benchmarks.speed.rule import main as rule_main
 from decentralized.benchmarks.speed.training import main
 from decentralized.benchmarks.speed.training_probes import Setting, bare_loop, build_model, fleet_rounds
 from decentralized.networks import load_model
-from decentralized.training import trainer as training_trainer
 from decentralized.workers.tuning import rule
 from tests import ROOT
 from tests.small_networks import shrink_networks
@@ -243,15 +243,15 @@ def test_the_gpu_command_runs_without_a_gpu(tmp_path, capsys):
 @pytest.mark.release
 def test_all_of_the_gpu_command_that_a_cpu_can_do(tmp_path, forked_processes):
     """The test above has two of the checks, and the network with BatchNorm has convolutions too."""
-    covered = "correctness-mlp", "correctness-cnn", "speed-gossip"
-    names = [c.name for c in CHECKS if c.on_cpu and c.name not in covered]
+    left_out = "correctness-mlp", "correctness-cnn", "speed-gossip", "pruning-resnet18", "pruning-resnet50"
+    names = [c.name for c in CHECKS if c.on_cpu and c.name not in left_out]
     code, record = certify(tmp_path, "--only", *names)
     assert code == 0 and list(record["checks"]) == names
 
 
 def failing_check(task):
     yield figure("kept", 1.0)
-    Probe(failing_build)("too bad")
+    task.start(failing_build)("too bad")
 
 
 def hanging_build():
@@ -260,7 +260,7 @@ def hanging_build():
 
 def hanging_check(task):
     yield figure("kept", 2.0)
-    Probe(hanging_build)()
+    task.start(hanging_build)()
 
 
 def killed_build():
@@ -269,7 +269,7 @@ def killed_build():
 
 def killed_check(task):
     yield figure("too much", 2.0, "scores")
-    Probe(killed_build)()
+    task.start(killed_build)()
 
 
 @pytest.mark.release
@@ -311,7 +311,7 @@ def test_a_killed_command_keeps_what_was_done(tmp_path, monkeypatch):
         (["--device", "tpu"], "unknown device"),
         (["--device", "cpu"], "add --quick"),
         (["--device", "cpu", "--quick", "--only", "cascad", "spede"], "unknown check (--only) 'spede'"),
-        (["--device", "cpu", "--quick", "--only", "busy"], "nothing to check"),
+        (["--device", "cpu", "--quick", "--only", "synchronizations"], "nothing to check"),
     ],
 )
 def test_bad_flags_of_the_gpu_command(flags, message, capsys):
@@ -321,7 +321,7 @@ def test_bad_flags_of_the_gpu_command(flags, message, capsys):
 
 
 def test_figures_are_held_against_their_bars():
-    assert figure("x", 0.8, "one_model")["ok"] and not figure("x", 0.79, "one_model")["ok"]
+    assert figure("x", 0.8, "busy")["ok"] and not figure("x", 0.79, "busy")["ok"]
     assert not figure("x", float("nan"), "distance")["ok"] and figure("x", float("nan"))["ok"]
     pairs = {"plain": {"distance": 0.0, "same_bits": True}, "ragged": {"distance": float("nan"), "same_bits": False}}
     assert not (worst := pair_figure("x", pairs))["ok"] and worst["same_bits"] == ["plain"]
@@ -334,14 +334,31 @@ def test_the_reason_is_one_line():
     assert reason("warning: a\nerror: b\n") == "error: b" and reason("") == "it said nothing"
 
 
-def test_time_of_the_gpu_counts_overlaps_once():
-    assert gpu_probes.covered([(5.0, 6.0), (0.0, 2.0), (1.0, 3.0), (1.5, 1.6)]) == 4.0 and gpu_probes.covered([]) == 0
-    cuda, cpu = torch.autograd.DeviceType.CUDA, torch.autograd.DeviceType.CPU
-    events = [
-        SimpleNamespace(device_type=kind, time_range=SimpleNamespace(start=1e6, end=3e6), is_user_annotation=note)
-        for kind, note in ((cuda, False), (cpu, False), (cuda, True))
-    ]
-    assert list(gpu_probes.kernels(SimpleNamespace(events=lambda: events))) == [(1.0, 3.0)]
+def test_a_step_is_as_busy_as_the_driver_has_told_within_it():
+    shares = {0.5: 0.0, 1.5: 0.8, 2.5: 0.6, 3.5: 0.0}
+    step = describe_step(Step("rounds", 1, 1.0, 3.0), shares)
+    assert step["seconds"] == 2 and step["busy"] == pytest.approx(0.7)
+    assert describe_step(Step("brief", 1, 1.0, 1.2), shares)["busy"] is None
+
+
+def test_checks_run_side_by_side_and_timings_alone(tmp_path, monkeypatch):
+    meeting, running = threading.Barrier(2, timeout=60), set()
+
+    def meet(task):
+        running.add(task.folder.name)
+        meeting.wait()
+        yield figure("met", 1.0)
+        running.remove(task.folder.name)
+
+    def count_others(task):
+        yield figure("others", len(running), "waits")
+
+    timed = Check("timed", count_others, 60, on_cpu=True, is_timed=True)
+    monkeypatch.setattr(gpu, "CHECKS", [timed, *(Check(name, meet, 60, on_cpu=True) for name in "ab")])
+    monkeypatch.setattr(gpu, "cores", lambda: 2)
+    monkeypatch.setattr(gpu, "MIB_A_CHECK", 1)
+    code, record = certify(tmp_path)
+    assert code == 0 and list(record["checks"]) == ["a", "b", "timed"]
 
 
 def test_waits_are_counted_by_place():
@@ -354,12 +371,13 @@ def test_waits_are_counted_by_place():
     assert place.startswith("test_benchmarks.py:") and count == 2
 
 
-def test_a_command_is_timed_in_process(tmp_path, monkeypatch):
-    monkeypatch.setattr(training_trainer, "Trainer", training_trainer.Trainer)  # it is replaced: put it back
-    flags = ["--model", "mlp", "--max_train", "200", "--epochs", "1", "--no-plots", "--quiet", "--device", "cpu"]
-    answer = gpu_probes.command_times([*flags, "--results_dir", str(tmp_path)])("run", False)
-    assert 0 < answer["training"] < answer["command"] and answer["busy"] == 0
-    assert (tmp_path / "run" / "stage1" / "summary.json").exists()
+@pytest.mark.slow
+def test_a_pruning_is_split_into_its_steps(tmp_path):
+    flags = "--model mlp --max_train 200 --epochs 1 --train_ratio 0.5 --no-control --no-plots --results_dir".split()
+    command, *steps = time_pruning([*flags, str(tmp_path)], "cpu")()
+    parts = {step["name"]: step["seconds"] for step in steps if step["depth"] == 1}
+    assert list(parts)[:5] == ["stage 1", "if", "dice", "delete", "selection"] and len(parts) == 7
+    assert 0 < sum(parts.values()) < command["seconds"]
 
 
 def test_a_command_that_fails_says_why(tmp_path):
