@@ -34,6 +34,7 @@ from decentralized.utils.process.devices import send
 from decentralized.utils.random import derive_seed
 from decentralized.utils.registry import AGGREGATIONS, load
 from decentralized.workers.engines.engine import Engine
+from decentralized.workers.engines.row_layout import RowLayout
 from decentralized.workers.mixing import mix_rows
 
 NETWORK_LIMIT = 64  # rows up to which a sorting network beats torch.sort (4 to 8 times)
@@ -308,11 +309,18 @@ def parse_byzantine(text: str, num_workers: int, seed: int) -> Byzantine:
     return Byzantine(tuple(workers), attack)
 
 
-def sent_rows(byzantine: Byzantine, rows_ND: Tensor, round_index: int, seed: int) -> dict[int, Tensor]:
+def sent_rows(
+    byzantine: Byzantine, rows_ND: Tensor, round_index: int, seed: int, layout: RowLayout | None = None
+) -> dict[int, Tensor]:
     """What the bad workers send instead of their rows in a round: worker -> [D]. A pure function of (row, seed, worker,
-    round)."""
+    round). An attack does not see the gaps of the ``layout``, which only a GPU has."""
     attack = ATTACKS[byzantine.attack]
-    return {k: attack(rows_ND[k], seed, k, round_index) for k in range(len(rows_ND)) if k in byzantine.workers}
+    bad = [k for k in range(len(rows_ND)) if k in byzantine.workers]
+    if layout is None or layout.D == layout.num_floats:
+        return {k: attack(rows_ND[k], seed, k, round_index) for k in bad}
+    spans = [entry.offset + torch.arange(entry.numel) for entry in layout.entries + layout.sharing]
+    places = send(torch.cat(spans), rows_ND.device)
+    return {k: rows_ND[k].index_copy(0, places, attack(rows_ND[k, places], seed, k, round_index)) for k in bad}
 
 
 def exposed(rule: str, matrix: sparse.csr_array, byzantine: Byzantine) -> list[int]:

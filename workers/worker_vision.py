@@ -337,7 +337,7 @@ class Fleet:
         sends a row that is not finite is heard no more, from this step on."""
         target, receivers = self._spare(self.rows_RD), np.arange(self.owned.start, self.owned.stop)
         for source_ND, target_nD in zip(self.all_rows().chunk(self.replicas), target.chunk(self.replicas), strict=True):
-            sent = {} if byzantine is None else sent_rows(byzantine, source_ND, round_index, self.seed)
+            sent = {} if byzantine is None else sent_rows(byzantine, source_ND, round_index, self.seed, self.layout)
             garbage = {k for k, row_D in sent.items() if not bool(row_D.isfinite().all())} if isolate else set()
             if garbage - self.isolated:
                 self.isolated |= garbage

@@ -155,7 +155,7 @@ class LedgerObserver(Observer):
             return
         bad = {}
         if self.job.byzantine is not None:
-            bad = sent_rows(self.job.byzantine, self.fleet.all_rows(), self.done, self.fleet.seed)
+            bad = sent_rows(self.job.byzantine, self.fleet.all_rows(), self.done, self.fleet.seed, self.fleet.layout)
         self.sent = self.digests.rows(bad)
 
     def round(self, event: Round) -> None:

@@ -236,6 +236,14 @@ def test_attacks():
         assert not torch.equal(other[0], sent[0])
 
 
+@pytest.mark.parametrize("attack", ["noise", "sign_flip"])
+def test_an_attack_ignores_the_gaps_of_a_gpu(attack):
+    tight, padded = NORMED.layout, RowLayout(NORMED.model, align=32)
+    rows_ND, bad = random_rows(3, tight.D), Byzantine((1,), attack)
+    expected_D = padded.from_canonical(sent_rows(bad, rows_ND, 5, 1, tight)[1])
+    assert torch.equal(sent_rows(bad, padded.from_canonical(rows_ND), 5, 1, padded)[1], expected_D)
+
+
 def test_parse_byzantine():
     assert parse_byzantine("0:nan", 4, 0) == Byzantine((), "nan")
     two = parse_byzantine("2:sign_flip", 16, seed=1)
