@@ -19,6 +19,7 @@ from decentralized.networks.own_forms import EMBEDDINGS, AsGiven, has_one_logit
 from decentralized.networks.own_outputs import measure_logit_factor
 from decentralized.networks.randomness import seed_global_generators
 from decentralized.utils.errors import UsageError, in_short
+from decentralized.utils.wording import count_noun
 
 NO_HEAD = "."  # the head_name of a network whose linear layers are all hidden ones
 MIXED = 0.01  # of the outputs: a larger difference is no rounding
@@ -65,6 +66,12 @@ def check_network(
         raise UsageError(f"{name} does not accept samples of shape {shape} ({in_short(error)}){hint}.") from error
     if not isinstance(outputs_BC, Tensor):
         raise UsageError(f"{name} returns a {type(outputs_BC).__name__}: it must return only the outputs, as a tensor.")
+    if outputs_BC.shape[1:] == outputs and outputs_BC.dim() and len(outputs_BC) != len(inputs_B):
+        hint = "; --image_size N resizes images" if inputs_B.dim() == 4 else ""
+        raise UsageError(
+            f"{name} returns {count_noun(len(outputs_BC), 'row')} for a batch of {len(inputs_B)} samples, as view(-1, "
+            f"...) does for samples of another size: keep the batch's dimension{hint}."
+        )
     if outputs_BC.shape != (len(inputs_B), *outputs):
         got = " x ".join(map(str, outputs_BC.shape[1:])) or "one number"
         raise UsageError(f"{name} returns {got} per sample, but the data need {' x '.join(map(str, outputs))} outputs.")

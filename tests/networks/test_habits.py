@@ -15,6 +15,7 @@ from torch import nn
 
 import decentralized as dl
 from decentralized.networks.own_outputs import scale_head
+from decentralized.networks.trial_pass import check_network
 from decentralized.networks.weight_files import unwrap_names
 from decentralized.utils.errors import UsageError
 
@@ -200,3 +201,9 @@ def test_weights_of_two_networks_are_refused():
     both = nn.ModuleDict({"student": network, "teacher": copy.deepcopy(network)})
     with pytest.raises(UsageError, match="several networks"):
         unwrap_names(both.state_dict(), network)
+
+
+def test_rows_that_are_no_samples_are_named():
+    network = nn.Sequential(nn.Flatten(0, 1), nn.Flatten(), nn.Linear(64, 10))
+    with pytest.raises(UsageError, match="returns 6 rows for a batch of 2 samples.*--image_size"):
+        check_network("net", network, torch.zeros(2, 3, 8, 8), (10,))
