@@ -42,7 +42,7 @@ from decentralized.networks.trial_pass import find_head as find_head
 from decentralized.utils.config.data_flags import SMALLEST_IMAGE
 from decentralized.utils.errors import UsageError, in_short
 from decentralized.utils.registry import NETWORKS, PRETRAINED, call_extra, is_of_user, load
-from decentralized.utils.user_code import choose_options, is_own, list_network_options, short
+from decentralized.utils.user_code import choose_by_digest, choose_options, is_own, list_network_options, short
 
 SHOWN_LAYERS = 24  # of a network that lacks the one that was asked for
 
@@ -343,8 +343,9 @@ def build_from_blueprint(blueprint: Mapping[str, Any], num_outputs: int, input_s
             smooth_layers(model, is_partial=smooth == "partly")
         model = model if form is None else restore_form(model, form)
     else:
+        name = choose_by_digest(blueprint["model"], blueprint.get("code"))
         model = load_model(
-            blueprint["model"], num_outputs, shape, seed=start, sizes=sizes, smooth=smooth, form=form,
+            name, num_outputs, shape, seed=start, sizes=sizes, smooth=smooth, form=form,
             options=blueprint.get("options"), adaptation=blueprint.get("adaptation"),
         )  # fmt: skip
     fix_statistics(model, blueprint.get("fixed_statistics", ()))

@@ -4,6 +4,7 @@ The metadata have a blueprint, by which :func:`networks.build_from_blueprint` bu
 
     model           its name
     sizes, start    further arguments of the function that builds it, and its seed
+    code            of a user's network: a digest, which tells files of one name apart
     options         those of --option that the function takes
     smooth_layers   true, or 'partly' (networks/architectures/smooth.py)
     lora_rank, shares_frozen
@@ -35,7 +36,7 @@ from decentralized.utils.errors import UsageError
 
 BLUEPRINT = """
     model sizes options start smooth_layers lora_rank shares_frozen hub built_for frozen head form
-    adaptation fixed_statistics
+    adaptation fixed_statistics code
 """.split()
 
 

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import ast
 import contextlib
+import hashlib
 import importlib
 import importlib.util
 import inspect
@@ -25,6 +26,7 @@ from typing import Any
 
 from decentralized.utils.errors import UsageError, spell_flags, unknown_name
 from decentralized.utils.files import check_text
+from decentralized.utils.local_imports import find_local_imports
 
 NAMED = re.compile(r"(?P<file>.+\.py):(?P<function>[A-Za-z_]\w*)")
 
@@ -32,7 +34,8 @@ CODE = (
     "allow your own functions that the run or file refers to. Your code runs only if you list it here"  # help of --code
 )
 
-_named: dict[str, Path] = {}  # 'my_net.py:build' without folders, as files may have moved since they were recorded
+_named: dict[str, list[Path]] = {}  # the files of 'my_net.py:build' in any folder; the latest one is last
+_imported: dict[str, tuple[Path, bytes]] = {}  # the file and the text of each module that they have imported
 _sources: dict[str, bytes] = {}  # of the files as they were loaded, by the names of their modules
 
 WORDS = {"true": True, "false": False, "none": None, "null": None}  # values of options, in any letter case
@@ -54,10 +57,26 @@ def is_own(name: object) -> bool:
 
 
 def file_of(name: str) -> Path:
-    """The file that such a name means here."""
-    found = NAMED.fullmatch(name)
-    assert found is not None
-    return _named.get(short(name), Path(found["file"]))
+    """Return the file that such a name means here: that very file if it was named, and else the latest one of its name.
+    Files may have moved since they were recorded."""
+    path = Path(name.rpartition(":")[0])
+    named = _named.get(short(name), [path])
+    same = [one for one in named if one.absolute().parts[-len(path.parts) :] == path.parts and one.is_file()]
+    return path if path in same else (same or named)[-1]
+
+
+def digest_own(name: str) -> str:
+    """Return a short digest of a function's file and of its imports."""
+    path = file_of(name)
+    texts = [file.read_bytes() for file in (path, *find_local_imports(path).values()) if file.is_file()]
+    return hashlib.sha256(b"\0".join(texts)).hexdigest()[:16]
+
+
+def choose_by_digest(name: str, digest: str | None) -> str:
+    """Return the whole name of a recorded function, if one of the named files has this digest. Else return the name."""
+    function = name.rpartition(":")[2]
+    names = [f"{path}:{function}" for path in _named.get(short(name), ())]
+    return next((one for one in reversed(names) if digest_own(one) == digest), name)
 
 
 def short(name: str) -> str:
@@ -67,10 +86,21 @@ def short(name: str) -> str:
 
 def allow(name: str) -> None:
     """Let a function run that the user has named. Its file is loaded again if it was edited since."""
-    path = _named[short(name)] = Path(name.rpartition(":")[0])
+    path = Path(name.rpartition(":")[0])
+    _named[short(name)] = [*(one for one in _named.get(short(name), ()) if one != path), path]
     with contextlib.suppress(OSError, KeyError, ValueError):  # it is missing, or was not loaded
-        if _sources[_name_module(path)] != path.read_bytes():
+        if _sources[_name_module(path)] != path.read_bytes() or _list_stale_imports(path):
             del sys.modules[_name_module(path)]
+
+
+def _list_stale_imports(path: Path) -> list[str]:
+    """Return the modules beside a file that were loaded from another text, or from another folder."""
+    now = _read_imports(path)
+    return [module for module in now if _imported.get(module, now[module]) != now[module]]
+
+
+def _read_imports(path: Path) -> dict[str, tuple[Path, bytes]]:
+    return {module: (file, file.read_bytes()) for module, file in find_local_imports(path).items()}
 
 
 def _name_module(path: Path) -> str:
@@ -92,7 +122,7 @@ def allow_all(names: Iterable[str]) -> None:
 
 def list_allowed() -> list[str]:
     """Return the functions that may run here, with absolute paths for a process in another folder."""
-    return [f"{path.absolute()}:{name.rpartition(':')[2]}" for name, path in _named.items()]
+    return [f"{path.absolute()}:{name.rpartition(':')[2]}" for name, paths in _named.items() for path in paths]
 
 
 def load_own(name: str, kind: str) -> Any:
@@ -112,6 +142,10 @@ def load_own(name: str, kind: str) -> Any:
         assert spec is not None and spec.loader is not None
         module = sys.modules[module_name] = importlib.util.module_from_spec(spec)
         sys.path.insert(0, str(path.parent))  # what the file imports may lie beside it, a package `utils` too
+        if _list_stale_imports(path):
+            for imported in find_local_imports(path):  # all of them, since they import each other
+                sys.modules.pop(imported, None)
+        _imported.update(_read_imports(path))
         if "torchvision" in path.read_text(encoding="utf-8", errors="replace"):
             importlib.import_module("decentralized.utils.torchvision_shim")  # it may not load by itself
         try:

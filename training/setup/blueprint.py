@@ -13,7 +13,7 @@ from decentralized.utils.args import Config
 from decentralized.utils.config.conditions import list_takers, select_taken
 from decentralized.utils.config.network_kinds import QUICK_NETWORKS
 from decentralized.utils.registry import NETWORKS, call_extra, knows
-from decentralized.utils.user_code import is_own, parse_options, short
+from decentralized.utils.user_code import digest_own, is_own, parse_options, short
 
 
 def plan_network(config: Config, sizes: Mapping[str, int]) -> dict[str, Any]:
@@ -107,6 +107,7 @@ def describe_blueprint(
         blueprint.setdefault("lora_rank", config.lora_rank)
     if is_own(config.model):  # it may have drawn what is no parameter
         blueprint["start"] = seed
+        blueprint["code"] = digest_own(config.model)
     if hasattr(NETWORKS.get(config.model), "meaning"):  # a program may have frozen layers of it
         blueprint["frozen"] = [name for name, parameter in model.named_parameters() if not parameter.requires_grad]
     if "has_fixed_statistics" not in blueprint.get("adaptation", {}) and (layers := list_fixed_layers(model)):

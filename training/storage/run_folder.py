@@ -23,7 +23,7 @@ from decentralized.utils.args import Config
 from decentralized.utils.config.conditions import asks_graph
 from decentralized.utils.config.defaults import is_default
 from decentralized.utils.config.fields import marked
-from decentralized.utils.config.from_record import file_digests
+from decentralized.utils.config.from_record import IMPORTS, file_digests
 from decentralized.utils.config.recipes import PUBLISHED
 from decentralized.utils.config.skew_flags import REMEDIES
 from decentralized.utils.digest import digest_json
@@ -62,7 +62,7 @@ def name_run(command: Config, named_if_changed: tuple[str, ...] = NAMED_IF_CHANG
     settings |= {name: getattr(config, name) for name in named_if_changed if not is_default(command, name)}
     others = [f"{name}{_format_setting(value)}" for name, value in settings.items() if name not in in_main]
     others += map(format_own_text, config.option)
-    others += [f"{name}-{digest[:6]}" for name, digest in file_digests(config).items()]
+    others += [f"{name}-{digest[:6]}" for name, digest in file_digests(config).items() if IMPORTS not in name]
     if len("_".join([*main, *others])) > LONGEST_NAME:
         others = [digest_json(others)[:8]]
     return "_".join([*main, *others, f"seed{config.seed}", *(["replay"] if config.config else [])])

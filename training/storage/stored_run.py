@@ -26,7 +26,7 @@ from decentralized.training.setup.execution import check_engine, follow_flags
 from decentralized.training.storage.run_folder import find_run_folder, list_derived_files, list_summaries
 from decentralized.utils.args import Config, differences
 from decentralized.utils.config.fields import marked, read_type_hints
-from decentralized.utils.config.from_record import file_digests
+from decentralized.utils.config.from_record import file_digests, name_files
 from decentralized.utils.errors import UsageError, name_flag
 from decentralized.utils.process.progress import say_once
 from decentralized.workers.parallel import distributed
@@ -173,9 +173,9 @@ def compare_settings(config: Config, run_dir: Path, record: dict[str, Any]) -> N
             f"the run {run_dir} has a different {', '.join(map(name_flag, other))}: use the same settings, or {remedy}."
         )
     files_then, files_now = record["files"], file_digests(config)
-    if changed := [name_flag(name) for name, digest in files_now.items() if files_then.get(name, digest) != digest]:
+    if changed := [name for name, digest in files_now.items() if files_then.get(name, digest) != digest]:
         raise UsageError(
-            f"the file of {', '.join(changed)} has changed since the run {run_dir} was started: restore it, or "
+            f"the file of {name_files(changed)} has changed since the run {run_dir} was started: restore it, or "
             f"{advise_other_run(config, run_dir)}."
         )
 
@@ -242,6 +242,8 @@ def check_same_data(run_dir: Path, now: Identity) -> None:
             f"the pretrained weights differ from those of the run {run_dir}{known}: restore the old ones, start "
             "another run with --run_name NAME, or replace this one with --overwrite."
         )
+    if not what and (missing := sorted(set(read_run_record(run_dir)["files"]) - set(now["files"]))):
+        raise UsageError(f"the file of {name_files(missing)} is missing, which the run {run_dir} needs: restore it.")
     if not what:
         raise UsageError(f"{path} is damaged (its checksum does not match): replace it with --overwrite.")
     raise UsageError(

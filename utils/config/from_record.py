@@ -11,7 +11,7 @@ import hashlib
 import reprlib
 import types
 import typing
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -22,6 +22,7 @@ from decentralized.storage.upgrade import upgrade_record
 from decentralized.utils.config.fields import marked, read_type_hints
 from decentralized.utils.errors import UsageError, name_flag, unknown_name
 from decentralized.utils.files import parse_json, read_bytes
+from decentralized.utils.local_imports import find_local_imports
 from decentralized.utils.user_code import file_of, is_own
 
 if TYPE_CHECKING:
@@ -29,6 +30,8 @@ if TYPE_CHECKING:
 
 
 WORDS = ("bytes", "bpe")  # --tokenizer takes them, a network such as hf:NAME, or a file
+AFTER_STAGE_1 = ("pruning_algorithm", "selection", "model_B")  # their code changes nothing of the run that is scored
+IMPORTS = " imports "
 
 
 def absolute(config: Config, *others: str) -> dict[str, str]:
@@ -43,16 +46,27 @@ def absolute(config: Config, *others: str) -> dict[str, str]:
 
 
 def file_digests(config: Config) -> dict[str, str]:
-    """SHA-256 of the files that the configuration names and whose contents change the numbers, by flag."""
+    """SHA-256 of the files that the configuration names and whose contents change the numbers, by flag. What a user's
+    code imports from its folder is listed as 'FLAG imports MODULE'."""
     names = [name for name in marked(type(config), "file") if name != "topology_file" or config.mode == "file"]
     paths = {name: getattr(config, name) for name in names}
-    own = {name: value for name, value in vars(config).items() if is_own(value)}
-    paths |= {name: file_of(value) for name, value in own.items() if name not in ("pruning_algorithm", "selection")}
+    for name, value in vars(config).items():
+        if is_own(value) and name not in AFTER_STAGE_1:
+            paths[name] = file_of(value)
+            paths |= {name + IMPORTS + module: file for module, file in find_local_imports(paths[name]).items()}
     return {
         name: hashlib.sha256(read_bytes(path, f"--{name}")).hexdigest()
         for name, path in paths.items()
         if path and Path(path).is_file()
     }
+
+
+def name_files(keys: Iterable[str]) -> str:
+    """Return how a message names these files of :func:`file_digests`."""
+    names = []
+    for flag, _, module in (key.partition(IMPORTS) for key in keys):
+        names.append(f"the module {module} that {name_flag(flag)} imports" if module else name_flag(flag))
+    return ", ".join(names)
 
 
 def read_recorded(path: str) -> dict[str, dict[str, Any]]:
@@ -141,10 +155,10 @@ def recorded_files(
             if at_beside == then.get(name) or not Path(file).is_file():
                 moved[name] = str(beside)
     now = file_digests(dataclasses.replace(config, **moved))
-    changed = [name_flag(k) for k, digest in now.items() if k not in given and then.get(k, digest) != digest]
+    changed = [k for k, digest in now.items() if k.partition(IMPORTS)[0] not in given and then.get(k, digest) != digest]
     if changed:
         raise UsageError(
-            f"--config {path}: the file of {', '.join(changed)} has changed since the run was recorded: restore it, or "
-            "set another file with the flag."
+            f"--config {path}: the file of {name_files(changed)} has changed since the run was recorded: restore it, "
+            "or set another file with the flag."
         )
     return moved
