@@ -112,7 +112,8 @@ def draw_agreement(table: pd.DataFrame, width: float) -> Figure:
         for place, (method, look) in enumerate(looks.items()):
             shift = 0.5 * ((place + 0.5) / len(methods) - 0.5) if method else 0.0
             rows = table[table.method == method]
-            draw_marks(axes, rows.assign(y=rows.row.map(names.index) + shift), column, spell_method(method), look)
+            rows = rows.assign(y=[names.index(name) + shift for name in rows.row])
+            draw_marks(axes, rows, column, spell_method(method), look)
         low = min(0.0, table[column].min()) if table[column].notna().any() else 0.0
         measure = "Jaccard index" if column == "overlap" else "rank correlation"
         axes.set(xlim=(low - 0.05, 1.05), xlabel=measure, title=PANELS[column].capitalize())

@@ -11,7 +11,7 @@ from scipy.stats import spearmanr
 
 import decentralized as dl
 from decentralized.experiments import cell_needs
-from decentralized.experiments.agreement import tabulate_agreement
+from decentralized.experiments.agreement import measure_overlap, tabulate_agreement
 from decentralized.experiments.pruning_grid import plan_experiment
 from decentralized.storage.folder_reader import RunFolder
 from decentralized.storage.score_files import read_scores, write_scores
@@ -19,7 +19,7 @@ from decentralized.training.storage.run_folder import name_run
 from decentralized.utils.config.parser import parse
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.visualization import plot_command
-from decentralized.visualization.experiment_agreement import COLUMNS, describe_agreement
+from decentralized.visualization.experiment_agreement import COLUMNS, describe_agreement, draw_agreement
 from decentralized.visualization.plot_utils import draw_stage_losses
 from decentralized.visualization.report import write_report
 from tests.command import arguments, load, prune, train
@@ -145,6 +145,18 @@ def test_the_losses_are_drawn_over_bytes_or_time(folder):
     for flags in ["--x", "time"], ["--plot", "agreement"]:
         assert plot_command.main([str(folder), *flags]) == 0
     assert {"loss_time.png", "agreement.png"} == {path.name for path in folder.glob("*.png")}
+
+
+def test_the_overlap_is_the_jaccard_index_of_the_common_samples():
+    first = pd.Series([True, True, True, False, False, True], index=[0, 1, 2, 3, 4, 9])
+    second = pd.Series([True, False, False, False, True], index=[0, 1, 2, 3, 4])
+    assert measure_overlap(first, second) == 1 / 4
+
+
+def test_a_single_method_is_drawn():
+    row = dict(zip(COLUMNS, ["settings", "if", "ring", "if", "all", 1, True, 0.5, 0.6], strict=False))
+    [line] = draw_agreement(pd.DataFrame([row], columns=COLUMNS), 6).axes[0].lines
+    assert line.get_xydata().tolist() == [[0.5, 0.0]]
 
 
 @pytest.mark.parametrize(("across", "is_same_split"), itertools.product([0.49, 0.2], [True, False]))
