@@ -25,7 +25,7 @@ PathLike = str | os.PathLike[str]
 
 LARGEST_FILE = 10**9  # bytes: a matrix of 10,000 workers, ids of a hundred million samples
 SIGNED_NUMBER = re.compile(r"[+-](inf|nan|[$€£]?[.,]?\d[\d.,' ]*(e[+-]?\d+)? ?[%$€£]?)", re.IGNORECASE)
-HALF_WRITTEN = re.compile(r"\..+\.[0-9a-f]{8}\.tmp")  # the temporary files of replaced()
+HALF_WRITTEN = re.compile(r"\..+\.[0-9a-f]{8}\.tmp|\.tmp[0-9A-Za-z]{6}")  # files of replaced(), and of safetensors
 RETRIES = (0.05, 0.2, 0.5, 1.0)  # seconds to wait for a file that another program holds
 
 
