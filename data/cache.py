@@ -21,7 +21,7 @@ from decentralized.utils.digest import digest_json
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.notes import Note, NoteKind, get_fact, get_kind
 
-CACHE_VERSION = "20"  # raise it when a reader gives other samples or another order, or the cache holds something else
+CACHE_VERSION = "21"  # raise it when a reader gives other samples or another order, or the cache holds something else
 TENSORS = ("inputs_n", "targets_n", "test_inputs_m", "test_targets_m")
 
 

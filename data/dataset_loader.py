@@ -26,6 +26,7 @@ from torch import Tensor
 
 from decentralized.data.cache import default_cache_dir, digest_of_files, read_cache, write_cache
 from decentralized.data.core.arrays import FITTING, Arrays, Owners, ReadOptions
+from decentralized.data.core.file_search import listed
 from decentralized.data.core.given_form import Unscaled, keep_form
 from decentralized.data.core.kinds import find_kind
 from decentralized.data.core.transforms import resize
@@ -238,6 +239,8 @@ def _decoded(name: str, arrays: Arrays, options: ReadOptions) -> Arrays:
             "other classes"
         )
         arrays = replace(arrays, notes=(*arrays.notes, Note(alone, NoteKind.ONE_CLASS)))
+    if arrays.task.one_class and not options.may_have_one_class:  # other owners may train the class
+        arrays = _note_untrained_classes(arrays)
     if arrays.pictures and not arrays.reading:
         arrays = replace(arrays, reading=Reading(fit=options.image_fit or "stretch", ground=255).record())
     if arrays.digest_n is not None and len(arrays.digest_n) != len(arrays.targets_n):  # a program has shortened it
@@ -253,6 +256,19 @@ def _decoded(name: str, arrays: Arrays, options: ReadOptions) -> Arrays:
     fit = arrays.reading.get("fit", "crop")
     inputs_n, test_inputs_m = (resize(part, size, fit) for part in (arrays.inputs_n, arrays.test_inputs_m))
     return _note_copies(replace(arrays, inputs_n=inputs_n, test_inputs_m=test_inputs_m), options)
+
+
+def _note_untrained_classes(arrays: Arrays) -> Arrays:
+    """Return the data with a note on the classes that only test samples have."""
+    untrained = arrays.test_targets_m[~torch.isin(arrays.test_targets_m, arrays.targets_n)]
+    if not len(untrained):
+        return arrays
+    names = listed([arrays.task.names[label] for label in untrained.unique().tolist()], most=10)
+    note = (
+        f"{len(untrained):,} of {len(arrays.test_targets_m):,} test samples have a class without training samples "
+        f"({names}), and will count as mistakes: check that both parts name their classes alike"
+    )
+    return replace(arrays, notes=(*arrays.notes, note))
 
 
 def _note_copies(arrays: Arrays, options: ReadOptions) -> Arrays:

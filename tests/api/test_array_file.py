@@ -13,6 +13,8 @@ from decentralized.api.inputs.user_data import read_data
 from decentralized.data.dataset_loader import load_dataset
 from decentralized.training import predict
 from decentralized.training.core.data_split import load_data
+from decentralized.utils.args import Config
+from decentralized.utils.config.parser import parse
 from decentralized.utils.errors import UsageError
 from tests.command import metrics, refused
 
@@ -119,3 +121,12 @@ def test_validation_samples_need_no_owners(inputs, workers):
     with enter_call(data):
         config = configure_run(take_data(data, SITES[:120], {"num_workers": workers})[1])
         assert config.num_workers == 3 and "unknown" not in " ".join(load_data(config).notes)
+
+
+@pytest.mark.parametrize(("trained_zero", "count"), [(0, 0), (3, 1)])
+def test_test_classes_without_training_samples_are_named(tmp_path, trained_zero, count):
+    inputs, labels = np.random.default_rng(0).normal(size=(90, 4)), np.arange(90) % 3
+    trained = np.where(labels == 0, trained_zero, labels)
+    np.savez(tmp_path / "data.npz", X=inputs[:60], y=trained[:60], X_test=inputs[60:], y_test=labels[60:])
+    notes = load_data(parse(Config, ["--dataset_path", str(tmp_path / "data.npz")], "")).notes
+    assert sum("10 of 30 test samples have a class without training samples (0)" in note for note in notes) == count
