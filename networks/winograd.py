@@ -239,22 +239,33 @@ def is_suitable(images: Tensor) -> bool:
 
 
 def list_suitable_layers(model: nn.Module) -> list[nn.Conv2d]:
-    """Return the plain layers with 3 x 3 filters that keep the size of an image. A subclass may compute anything."""
-    return [
-        layer
-        for layer in model.modules()
-        if type(layer) is nn.Conv2d
-        and (layer.kernel_size, layer.stride, layer.dilation) == ((3, 3), (1, 1), (1, 1))
+    """Return the plain layers that keep the size of an image. A subclass, or a user's function, may do anything."""
+    layers = [layer for layer in model.modules() if type(layer) is nn.Conv2d and keeps_size(layer)]
+    return [layer for layer in layers if vars(layer).get("_conv_forward", compute_layer) is compute_layer]
+
+
+def keeps_size(layer: nn.Conv2d) -> bool:
+    """Return whether a layer has 3 x 3 filters, and pads an image with one row of zeros."""
+    return (
+        (layer.kernel_size, layer.stride, layer.dilation) == ((3, 3), (1, 1), (1, 1))
         and layer.padding in ((1, 1), "same")
         and (layer.groups, layer.padding_mode) == (1, "zeros")
-    ]
+    )
 
 
 def use_winograd(model: nn.Module) -> nn.Module:
     """Let a network compute by Winograd's convolution, in place. Call it only on a copy that no user gets."""
     for layer in list_suitable_layers(model):
-        vars(layer)["_conv_forward"] = compute_layer  # its class stays, since a user's code may ask for that
+        layer.register_forward_pre_hook(choose_convolution)
     return model
+
+
+def choose_convolution(layer: nn.Conv2d, _: object) -> None:
+    """Choose before each call, because a network may change the settings of a layer between its calls."""
+    if keeps_size(layer):
+        vars(layer)["_conv_forward"] = compute_layer  # its class stays, since a user's code may ask for that
+    else:
+        vars(layer).pop("_conv_forward", None)
 
 
 def is_faster_here() -> bool:

@@ -3,6 +3,7 @@
 import sys
 
 import pytest
+import torch
 from safetensors.torch import load_file
 
 from decentralized import main, main_pruned
@@ -84,3 +85,59 @@ def test_an_edited_import_is_noticed(tmp_path, write_network, capsys):
     assert read_width(train(tmp_path, "--model", model, name="edited")) == 12
     write_network("own", 4)
     assert read_width(next(prune(tmp_path, "--model", model, *PRUNING).glob("stage2*"))) == 4
+
+
+HABITS = """import torch
+from torch import nn
+from torch.utils.checkpoint import checkpoint
+
+class Checkpointed(nn.Sequential):
+    def forward(self, images):
+        return self[3](checkpoint(self[2], self[1](images.flatten(1)), use_reentrant=False))
+
+class Norm(nn.BatchNorm1d):
+    def forward(self, x):
+        return torch.nn.functional.batch_norm(
+            x, self.running_mean, self.running_var, self.weight, self.bias, self.training, 0.1, self.eps
+        )
+
+def build(outputs, middle, kind=nn.Sequential):
+    return kind(nn.Flatten(), nn.Linear(64, 8), middle, nn.Linear(8, outputs))
+
+def checkpointed(outputs, shape, has_weights=True):
+    return build(outputs, nn.Linear(8, 8) if has_weights else nn.Tanh(), Checkpointed)
+
+def hooked(outputs, shape):
+    network = build(outputs, nn.Tanh())
+    network[1].weight.register_hook(torch.zeros_like)
+    return network
+
+def normed(outputs, shape, is_own=True):
+    return build(outputs, Norm(8) if is_own else nn.BatchNorm1d(8))
+"""
+
+
+@pytest.fixture
+def habits(tmp_path, write_network):
+    (tmp_path / "habits.py").write_text(HABITS)
+    return tmp_path / "habits.py"
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("name", "cause"), [("checkpointed", "checkpointing off"), ("hooked", "1.weight has a hook")])
+def test_a_network_that_needs_its_own_weights_is_refused(tmp_path, habits, capsys, name, cause):
+    assert main.main(arguments(tmp_path, "--model", f"{habits}:{name}", "--engine", "auto")) == 2
+    assert cause in capsys.readouterr().err
+
+
+@pytest.mark.slow
+def test_a_checkpoint_without_weights_trains(tmp_path, habits):
+    stage = train(tmp_path, "--model", f"{habits}:checkpointed", "--option", "has_weights=False", "--engine", "auto")
+    assert read_width(stage) == 8
+
+
+@pytest.mark.slow
+def test_shared_statistics_ignore_the_momentum_of_a_subclass(tmp_path, habits):
+    flags = "--model", f"{habits}:normed", "--engine", "loop", "--batch_norm", "shared", "--option"
+    stages = [train(tmp_path, *flags, f"is_own={is_own}", name=str(is_own)) for is_own in (True, False)]
+    torch.testing.assert_close(*(load_file(stage / "model.safetensors") for stage in stages), rtol=0, atol=0)

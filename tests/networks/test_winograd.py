@@ -96,7 +96,7 @@ class Standardized(nn.Conv2d):
 )
 def test_other_layers_are_left_alone(options):
     layer = (nn.Conv2d if options else Standardized)(4, 4, 3, **{"padding": 1} | options)
-    assert "_conv_forward" not in vars(use_winograd(layer))
+    assert not use_winograd(layer)._forward_pre_hooks
 
 
 def test_it_does_not_act_where_it_would_be_slower_or_change_the_layout(calls):
@@ -183,4 +183,18 @@ def test_a_user_gets_an_ordinary_network(calls, tmp_path):
     network = nn.Sequential(*convolutions, nn.Flatten(), nn.Linear(192, 10))
     run = dl.train(model=network, workers=2, epochs=1, max_train=128, winograd=True, results_dir=tmp_path, quiet=True)
     assert calls.call_count > 0
-    assert not [layer for layer in (*run.model.modules(), *network) if "_conv_forward" in vars(layer)]
+    hooks = [hook for layer in (*run.model.modules(), *network) for hook in layer._forward_pre_hooks.values()]
+    assert winograd.choose_convolution not in hooks
+
+
+def test_a_layer_follows_its_present_settings_and_keeps_a_function_of_the_user():
+    images, layer = draw(32, 64, 8, 8), use_winograd(nn.Conv2d(64, 64, 3, padding=1, bias=False))
+    for size in (1, 2, 1):
+        layer.dilation = layer.padding = (size, size)
+        outputs = layer(images)
+        expected = F.conv2d(images, layer.weight, padding=size, dilation=size)
+        assert (outputs - expected).norm() < 1e-4 * expected.norm()
+        assert ("Winograd" in outputs.grad_fn.name()) == (size == 1)
+    own = nn.Conv2d(64, 64, 3, padding=1)
+    own._conv_forward = lambda images, filters, bias: images
+    assert use_winograd(own)(images) is images

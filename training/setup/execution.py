@@ -21,12 +21,12 @@ from decentralized.utils.errors import UsageError, name_flag
 from decentralized.utils.process.command import undo_at_end
 from decentralized.utils.process.devices import keep_products_exact, make_cudnn_deterministic, set_tf32
 from decentralized.utils.process.machine import cores
-from decentralized.utils.registry import OPTIMIZERS, load
+from decentralized.utils.registry import NETWORKS, OPTIMIZERS, is_of_user, load
 from decentralized.workers.derivatives import count_small_piece
 from decentralized.workers.engines.engine import IN_PARTS, Engine, cuts_batches
 from decentralized.workers.optimizers import Optimizer
 from decentralized.workers.parallel import distributed
-from decentralized.workers.tuning import adapt_engine, batch_parts, choose_execution, splits
+from decentralized.workers.tuning import adapt_engine, batch_parts, choose_execution, find_failure, splits
 
 BATCHES_A_PASS = 4  # a large shard's batch takes at most the memory of so many batches of --batch_size
 OLD_GPU_ADVICE = "An old card or driver needs a PyTorch that is built for an older CUDA"
@@ -136,6 +136,8 @@ def choose_layout(config: Config, model: nn.Module) -> bool | None:
 
 def choose_new_execution(config: Config, model: nn.Module, samples: Samples, batches: Batches) -> Execution:
     """Return how a run that begins now is executed. Rank 0 decides for all processes."""
+    if is_of_user(NETWORKS, config.model):
+        check_lent_weights(config, model, samples)
     device = find_device(config.device)
     threads = count_threads(config, device)
     processes = 1 if device.type == "cuda" else int(os.environ.get("LOCAL_WORLD_SIZE", "1"))
@@ -154,6 +156,20 @@ def choose_new_execution(config: Config, model: nn.Module, samples: Samples, bat
         name_device(device), engine, threads, channels_last, parts, largest_pass=largest_pass, winograd=is_winograd,
         skips_whitening=True,
     )  # fmt: skip
+
+
+def check_lent_weights(config: Config, model: nn.Module, samples: Samples) -> None:
+    """Refuse a network that needs its own parameters. A step lends it those of a worker, for the forward pass only."""
+    if hooked := [name for name, parameter in model.named_parameters() if parameter._backward_hooks]:
+        raise UsageError(
+            f"{config.model}: the parameter {hooked[0]} has a hook on its gradient, which the workers' steps would not "
+            "call: register it on a tensor in the forward pass, as on self.weight * 1."
+        )
+    if "meta" in (reason := find_failure(model, samples, "loop") or ""):
+        raise UsageError(
+            f"{config.model} reads its weights again in the backward pass, as torch.utils.checkpoint does ({reason}): "
+            "switch checkpointing off."
+        )
 
 
 def choose_winograd(config: Config, model: nn.Module, device: torch.device) -> bool:

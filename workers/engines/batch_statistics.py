@@ -83,6 +83,7 @@ class MeasuringNorm(nn.Module):
     ) -> Tensor:  # fmt: skip
         """Return what ``batch_norm`` would. With a momentum of 1, it leaves the batch's statistics in the buffers."""
         if training and hasattr(_collected, "calls"):
+            momentum = 1.0  # a subclass may pass one of its own
             if self.layer_name in _collected.calls:  # the buffers hold those of the first call
                 mean, variance = mean.clone(), variance.clone()
             mean_K = mean
