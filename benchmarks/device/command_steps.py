@@ -102,7 +102,7 @@ def time_pruning(flags: list[str], device: str) -> Callable[[], list[dict[str, A
 
     def measure() -> list[dict[str, Any]]:
         with (
-            mock.patch.multiple(main_pruned, load_pruning_scores=score_by_all, **watched),
+            mock.patch.dict(vars(main_pruned), watched, load_pruning_scores=score_by_all),
             mock.patch.object(Trainer, "run", timeline.watch(ROUNDS, Trainer.run)),
             contextlib.redirect_stdout(io.StringIO()),
             sample_load(timeline.device) as shares,

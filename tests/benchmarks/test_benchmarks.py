@@ -310,7 +310,7 @@ def test_a_killed_command_keeps_what_was_done(tmp_path, monkeypatch):
         (["--device", "cuda:99"], "not there" if torch.cuda.is_available() else "there is no GPU here to certify"),
         (["--device", "tpu"], "unknown device"),
         (["--device", "cpu"], "add --quick"),
-        (["--device", "cpu", "--quick", "--only", "cascad", "spede"], "unknown check (--only) 'spede'"),
+        (["--device", "cpu", "--quick", "--only", "resum", "spede"], "unknown check (--only) 'spede'"),
         (["--device", "cpu", "--quick", "--only", "synchronizations"], "nothing to check"),
     ],
 )

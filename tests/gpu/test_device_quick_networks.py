@@ -10,6 +10,7 @@ from decentralized.benchmarks.device.gpu_checks import COMMANDS
 from decentralized.benchmarks.device.gpu_probes import build_command
 from decentralized.training.core.data_split import split_data
 from decentralized.training.setup.build import build_on_split
+from decentralized.training.setup.execution import choose_new_execution
 from decentralized.workers.engines.batch_statistics import MeasuringNorm, collect_calls
 from tests.gpu.device_runs import a_job, measure, rounds_of, trained
 from tests.gpu.stand_in import stand_in
@@ -87,3 +88,14 @@ def test_under_cudas_autocast_the_mean_of_a_batch_needs_no_cast_of_the_whole_inp
         layer.normalize(x, *(torch.empty(8, device="cuda") for _ in range(4)), True, 1.0, 1e-5)
         assert x.sum(0).dtype == torch.float32
     assert calls["norm"][0].mean_K.dtype == torch.bfloat16
+
+
+@pytest.mark.slow
+@in_own_process
+def test_the_size_of_a_pass_does_not_depend_on_the_device():
+    flags = "--model cnn --image_size 32 --max_train 100 --num_workers 2 --batch_size 8"
+    on_cpu = build_command(flags, "cpu")
+    with stand_in():
+        job = build_command(flags, "cuda")
+        again = choose_new_execution(job.config, job.model, job.samples, job.batches)  # now the samples are there too
+    assert job.execution.largest_pass == again.largest_pass == on_cpu.execution.largest_pass == 384
