@@ -27,6 +27,7 @@ from decentralized.training.storage.run_folder import find_run_folder, lock_run_
 from decentralized.training.storage.same_run import CannotGoOn, find_difference, is_trained_alike
 from decentralized.training.storage.stored_run import check_same_data, compare_settings, is_continued
 from decentralized.utils.args import Config
+from decentralized.utils.config.from_record import IMPORTS
 from decentralized.utils.config.new_run import check_new_run
 from decentralized.utils.config.parser import Given
 from decentralized.utils.process.command import explain_interrupt
@@ -113,7 +114,8 @@ def match_results(folder: Path, identity: Identity) -> Identity:
     if difference := find_difference(stored, identity):
         reason = f"their files have changed, or this version reads them differently ({difference})"
         raise refuse_older_results(folder, reason)
-    if stored.get("files") != identity["files"]:
+    named_files = {name: digest for name, digest in identity["files"].items() if IMPORTS not in name}
+    if stored.get("files") not in (named_files, identity["files"]):  # format 20 has no digests of imports
         raise refuse_older_results(folder, "a file that a flag names has changed")
     return stored
 
