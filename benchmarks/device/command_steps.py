@@ -72,7 +72,8 @@ def sample_load(device: torch.device) -> Iterator[dict[float, float]]:
 
         def read_lines() -> None:
             for line in process.stdout or ():
-                shares[time.monotonic()] = float(line) / 100
+                if line.strip().isdecimal():  # a partitioned card tells none
+                    shares[time.monotonic()] = float(line) / 100
 
         reader = threading.Thread(target=read_lines)
         reader.start()

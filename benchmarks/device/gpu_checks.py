@@ -295,6 +295,8 @@ def split_command(task: Task, network: str, epochs: int, claim: str) -> Figures:
     for name, (what, value) in figures.items():
         if value is not None:
             yield figure(what, value, task.speed_claim(name if name == claim else None))
+    if rounds["busy"] is None and task.speed_claim(claim):
+        raise RuntimeError("nvidia-smi has not told how busy the GPU is")
 
 
 # ---- 5. scores -----------------------------------------------------------------------------------------------
