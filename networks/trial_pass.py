@@ -23,6 +23,7 @@ from decentralized.utils.wording import count_noun
 
 NO_HEAD = "."  # the head_name of a network whose linear layers are all hidden ones
 MIXED = 0.01  # of the outputs: a larger difference is no rounding
+CHECKPOINTED = "runs layers again in the backward pass, as torch.utils.checkpoint does: switch checkpointing off"
 RANDOM_OUTPUTS = (
     "draws random numbers in evaluation mode, so equal samples get different outputs: disable this, as in "
     "F.dropout(x, training=self.training)"
@@ -156,6 +157,8 @@ def list_unused_parameters(name: str, model: nn.Module, outputs_BC: Tensor) -> l
     try:
         gradients = torch.autograd.grad(outputs_BC.square().sum(), list(trained.values()), allow_unused=True)
     except RuntimeError as error:
+        if "use_reentrant" in str(error):  # PyTorch would advise the other mode, which fails too
+            raise UsageError(f"{name} {CHECKPOINTED}.") from error
         raise UsageError(f"{name} cannot be differentiated: {in_short(error)}") from error
     return [key for key, gradient in zip(trained, gradients, strict=True) if gradient is None]
 

@@ -147,7 +147,8 @@ def find_failure(model: nn.Module, samples: Samples, name: str, channels_last: b
     inputs_n2 = inputs_2.expand(len(rows_nD), *inputs_2.shape)
     try:
         with torch.random.fork_rng(devices=[]), torch.enable_grad():
-            engine.outputs(engine.leaves(rows_nD), rows_nD, inputs_n2, train=True).sum().backward()
+            leaves = engine.leaves(rows_nD)
+            torch.autograd.grad(engine.outputs(leaves, rows_nD, inputs_n2, train=True).sum(), leaves, allow_unused=True)
             engine.outputs(engine.leaves(rows_nD), rows_nD, inputs_n2, train=False)
     except (RuntimeError, AssertionError) as error:
         return str(error).partition("\n")[0].partition(". ")[0].rstrip(".")

@@ -93,7 +93,10 @@ from torch.utils.checkpoint import checkpoint
 
 class Checkpointed(nn.Sequential):
     def forward(self, images):
-        return self[3](checkpoint(self[2], self[1](images.flatten(1)), use_reentrant=False))
+        hidden = self[1](images.flatten(1))
+        if not self.training:
+            return self[3](self[2](hidden))
+        return self[3](checkpoint(self[2], hidden, use_reentrant=self.is_reentrant))
 
 class Norm(nn.BatchNorm1d):
     def forward(self, x):
@@ -104,7 +107,11 @@ class Norm(nn.BatchNorm1d):
 def build(outputs, middle, kind=nn.Sequential):
     return kind(nn.Flatten(), nn.Linear(64, 8), middle, nn.Linear(8, outputs))
 
-def checkpointed(outputs, shape, has_weights=True):
+def reentrant(outputs, shape):
+    return checkpointed(outputs, shape, is_reentrant=True)
+
+def checkpointed(outputs, shape, has_weights=True, is_reentrant=False):
+    Checkpointed.is_reentrant = is_reentrant
     return build(outputs, nn.Linear(8, 8) if has_weights else nn.Tanh(), Checkpointed)
 
 def hooked(outputs, shape):
@@ -124,7 +131,9 @@ def habits(tmp_path, write_network):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("name", "cause"), [("checkpointed", "checkpointing off"), ("hooked", "1.weight has a hook")])
+@pytest.mark.parametrize(("name", "cause"), [
+    ("checkpointed", "checkpointing off"), ("reentrant", "checkpointing off"), ("hooked", "1.weight has a hook"),
+])  # fmt: skip
 def test_a_network_that_needs_its_own_weights_is_refused(tmp_path, habits, capsys, name, cause):
     assert main.main(arguments(tmp_path, "--model", f"{habits}:{name}", "--engine", "auto")) == 2
     assert cause in capsys.readouterr().err

@@ -14,6 +14,7 @@ from torch import nn
 from decentralized.data.core.batches import Batches, Samples
 from decentralized.networks import winograd
 from decentralized.networks.kernels import list_narrow_strided_layers
+from decentralized.networks.trial_pass import CHECKPOINTED
 from decentralized.training.core.prepared_job import Execution, Job
 from decentralized.training.protocols import load_protocol
 from decentralized.utils.args import Config
@@ -165,11 +166,9 @@ def check_lent_weights(config: Config, model: nn.Module, samples: Samples) -> No
             f"{config.model}: the parameter {hooked[0]} has a hook on its gradient, which the workers' steps would not "
             "call: register it on a tensor in the forward pass, as on self.weight * 1."
         )
-    if "meta" in (reason := find_failure(model, samples, "loop") or ""):
-        raise UsageError(
-            f"{config.model} reads its weights again in the backward pass, as torch.utils.checkpoint does ({reason}): "
-            "switch checkpointing off."
-        )
+    reason = find_failure(model, samples, "loop") or ""
+    if "meta" in reason or "use_reentrant" in reason:  # PyTorch has no types for these errors
+        raise UsageError(f"{config.model} {CHECKPOINTED}.")
 
 
 def choose_winograd(config: Config, model: nn.Module, device: torch.device) -> bool:
