@@ -130,20 +130,33 @@ class Fleet:
         if workers is not None and len(workers) == self.num_workers:
             workers = None
         rows = self.rows_of(workers)
-        schedule = self.schedule(steps_N)  # which samples each worker draws
-        losses_R = self._train_rows(rows, schedule, lr, is_whole=workers is None)
+        if self.engine.recorded and workers is None:
+            schedule, losses_R = self._replay_step(steps_N, lr)
+        else:
+            schedule = self.schedule(steps_N)  # which samples each worker draws
+            losses_R = self._train_rows(rows, schedule, lr)
         if self.recorder is not None:
             self.recorder.add_step(schedule.ids_NB, rows)
         return losses_R
 
-    def _train_rows(self, rows: list[int], schedule: Schedule, lr: float, is_whole: bool) -> Tensor:
-        if self.engine.recorded and is_whole:  # a GPU replays a recording of train_chunk
-            try:
-                self._step_graph = self._step_graph or StepGraph(self)
-                return self._step_graph(self, self.batch(rows, schedule), lr)
-            except GRAPH_ERRORS as error:
-                self._step_graph = None
-                self.engine.give_up_graph(error)
+    def _replay_step(self, steps_N: Tensor, lr: float) -> tuple[Schedule, Tensor]:
+        """Let a GPU replay a recording of :meth:`train_chunk` for all rows."""
+
+        def prepare(steps_N: Tensor) -> tuple[Schedule, Batch]:
+            schedule = self.schedule(steps_N)
+            return schedule, self.batch(self.rows_of(), schedule)
+
+        try:
+            self._step_graph = self._step_graph or StepGraph(self)
+            schedule, batch = self._step_graph.upcoming.take(steps_N, prepare)
+            return schedule, self._step_graph(self, batch, lr)
+        except GRAPH_ERRORS as error:
+            self._step_graph = None
+            self.engine.give_up_graph(error)
+        schedule = self.schedule(steps_N)
+        return schedule, self._train_rows(self.rows_of(), schedule, lr)
+
+    def _train_rows(self, rows: list[int], schedule: Schedule, lr: float) -> Tensor:
         losses_R = torch.zeros(self.num_rows, device=self.device)
 
         def run(chunk: list[int]) -> None:
@@ -277,22 +290,23 @@ class Fleet:
         ids_NB = self.batches.ids(steps_N)
         if self.samples.augmentation == "none" and self.privacy is None and not self.engine.draws:
             return Schedule(steps_N, ids_NB, None)
-        return Schedule(steps_N, ids_NB, augmentation_keys(self.seed, self.batches.workers_N, steps_N, ids_NB.shape[1]))
+        keys_NB = augmentation_keys(self.seed, self.batches.workers_N, steps_N, ids_NB.shape[-1])
+        return Schedule(steps_N, ids_NB, keys_NB)
 
     def batch(self, rows: list[int], schedule: Schedule) -> Batch:
-        """The batch of a chunk, as the schedule says."""
+        """The batch of a chunk, as the schedule says. The schedule of a block of steps gives a block of batches."""
         steps_N, ids_NB, keys_NB = schedule
         workers = [self.owned[row % len(self.owned)] for row in rows]
         workers_n = slice(workers[0], workers[0] + 1) if len(rows) == 1 else torch.tensor(workers)  # a slice is quicker
         sizes_n = self.batches.sizes_N[workers_n]
         drawn_n = (ids_NB[workers_n] != PADDING).sum(1) if self.batches.poisson else sizes_n
         size = max(1, self.batch_width(drawn_n))  # of an empty draw padding is left
-        ids_nB = send(ids_NB[workers_n, :size], self.device)
+        ids_nB = send(ids_NB[..., workers_n, :size], self.device)
         padded = None
         if self.batches.ragged:
             padded = ids_nB == PADDING
             ids_nB = ids_nB.clamp(min=0)
-        keys_nB = None if keys_NB is None else send(keys_NB[workers_n, :size], self.device)
+        keys_nB = None if keys_NB is None else send(keys_NB[..., workers_n, :size], self.device)
         inputs, targets_nB = self.samples.training(ids_nB, keys_nB)
         if self.samples.soft_targets_n is not None:
             targets_nB = self.samples.soft_targets_n[ids_nB]
@@ -303,14 +317,14 @@ class Fleet:
             weights_nB = self.weights_Mn[replicas_n[:, None], ids_nB]
         if padded is not None:
             weights_nB = weights_nB.masked_fill(padded, 0.0)
-        keys_n = keys_nB[:, 0] if self.privacy is not None or self.engine.draws else None
+        keys_n = keys_nB[..., 0] if self.privacy is not None or self.engine.draws else None
         batch = Batch(inputs, targets_nB, weights_nB, send(sizes_n.to(self.dtype), self.device), ids_nB, keys_n)
         if self.engine.sharing is not None:
             batch.worker_weights = send(self._worker_weights_N[workers_n], self.device)
             if self.server_rounds is not None:
                 is_last_N, is_corrected_N = self.server_rounds.locate(steps_N)
-                batch.ends_round = send(is_last_N[workers_n], self.device)
-                batch.is_corrected = send(is_corrected_N[workers_n], self.device)
+                batch.ends_round = send(is_last_N[..., workers_n], self.device)
+                batch.is_corrected = send(is_corrected_N[..., workers_n], self.device)
         return batch
 
     def batch_width(self, sizes_n: Tensor) -> int:

@@ -55,15 +55,22 @@ class Batches:
         """Whose order of batches each follows: its own number."""
         return self._keys_2N[1]
 
+    @property
+    def reach(self) -> int:
+        """Return for how many consecutive steps :meth:`ids` can be asked at once. They touch two passes at most."""
+        return 1 if self.poisson else int((self.lengths_N // self.sizes_N).min())
+
     def ids(self, steps_N: Tensor) -> Tensor:
-        """Sample ids [N, B] (int64, padded with -1) of worker k's step ``steps_N[k]``."""
+        """Sample ids [N, B] (int64, padded with -1) of worker k's step ``steps_N[k]``. Consecutive steps [K, N] give
+        [K, N, B]."""
         if self.poisson:
             return self._drawn(steps_N)
         size_N1, length_N1 = self.sizes_N[:, None], self.lengths_N[:, None]
         slot_B = torch.arange(self.width)
-        position_NB = steps_N[:, None] * size_N1 + torch.minimum(slot_B, size_N1 - 1)
+        position_NB = steps_N[..., None] * size_N1 + torch.minimum(slot_B, size_N1 - 1)
         pass_NB, offset_NB = position_NB // length_N1, position_NB % length_N1
-        for needed_N in (pass_NB[:, 0], pass_NB[:, -1]):
+        pass_KNB = pass_NB.view(-1, *pass_NB.shape[-2:])
+        for needed_N in (pass_KNB[0, :, 0], pass_KNB[-1, :, -1]):
             self._permute(needed_N)
         worker_N1 = torch.arange(len(self.lengths_N))[:, None]
         order_NB = self._orders_2NL[pass_NB % 2, worker_N1, offset_NB]
@@ -113,6 +120,11 @@ class Visits(Batches):
     def width(self) -> int:
         """Samples of the largest batch of any node."""
         return self._width
+
+    @property
+    def reach(self) -> int:
+        """Return 1, because a model may move before its next step."""
+        return 1
 
     @property
     def seeds_M(self) -> Tensor:
@@ -287,4 +299,4 @@ class FeatureSamples(Samples):
 def augmentation_keys(seed: int, workers_n: Tensor, steps_n: Tensor, size: int) -> Tensor:
     """Hashes [n, B] for the augmentation of worker k's step: a function of (seed, worker, step, slot)."""
     slot_B = torch.arange(size, device=workers_n.device)
-    return hash64(seed, "augment", workers_n[:, None], steps_n[:, None], slot_B)
+    return hash64(seed, "augment", workers_n[:, None], steps_n[..., None], slot_B)

@@ -24,7 +24,7 @@ from tests.runs import recorded
 # (network, engine, workers): (synchronizations, launches) at most, where a replayed graph is one launch, once graphs
 # are recorded. step: Fleet.step; gossip: Fleet.mix on a ring; round: a local step, gossip, and the loss that the
 # trainer logs; evaluation: the trainer's line of metrics, 128 and a few validation samples, and the test curve.
-# A round waits once, for the losses of the round before it. What an evaluation launches still grows with the workers
+# Losses are read every 64 rounds. What an evaluation launches still grows with the workers
 # (a forward pass each, their sum, their distances): it happens once an epoch. Graphs are of 16 rows here, so that 24
 # workers need two.
 BUDGETS: dict[tuple[str, str, int], dict[str, tuple[int, int]]] = {

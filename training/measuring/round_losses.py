@@ -1,6 +1,6 @@
-"""Training losses of rounds, read when that makes nobody wait.
+"""Read the training losses of rounds, and notice a training that diverges.
 
-Legend: R rows of the fleet.
+Legend: K rounds, R rows of the fleet.
 """
 
 from __future__ import annotations
@@ -18,8 +18,9 @@ from decentralized.training.core.prepared_job import Job
 from decentralized.training.protocols import Round, check_algorithm
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.errors import UsageError
-from decentralized.utils.process.devices import fetch
 from decentralized.workers.parallel import distributed
+
+ROUNDS_A_READING = 64
 
 
 class WorkerFailed(UsageError):
@@ -27,32 +28,29 @@ class WorkerFailed(UsageError):
 
 
 class LateLosses:
-    """Mean training losses of rounds. On a GPU each is read a round late: asked for at once, the CPU would wait for
-    the end of every round, and the GPU for the CPU after it."""
+    """Mean training losses of rounds. A GPU's are read for many rounds together: each reading makes the CPU wait for
+    the GPU, and the GPU for the CPU after it."""
 
     def __init__(self, device: torch.device):
-        self._device = device
-        self._waiting: tuple[Round, torch.cuda.Event] | None = None
+        self._most_waiting = ROUNDS_A_READING if device.type == "cuda" else 1
+        self._waiting: list[Round] = []
 
     def put(self, event: Round) -> list[float]:
-        """The means that can be read now: that of this round, on a GPU that of the one before it."""
-        if self._device.type != "cuda":
-            return list_mean_loss(event)
-        read = self.flush()
-        there = {name: fetch(getattr(event, name)) for name in ("train_loss_R", "trained_R")}
-        arrived = torch.cuda.Event()
-        arrived.record(torch.cuda.current_stream(self._device))
-        self._waiting = dataclasses.replace(event, **there), arrived
-        return read
+        """Return the means that are read now."""
+        self._waiting.append(event)
+        return self.flush() if len(self._waiting) == self._most_waiting else []
 
     def flush(self) -> list[float]:
-        """The mean that has not been read yet, if there is one."""
-        if self._waiting is None:
-            return []
-        event, arrived = self._waiting
-        self._waiting = None
-        arrived.synchronize()
-        return list_mean_loss(event)
+        """Return the means that have not been read yet."""
+        events, self._waiting = self._waiting, []
+        if events and events[0].train_loss_R.device.type != "cpu":
+            losses_KR = torch.stack([event.train_loss_R for event in events]).cpu()
+            trained_KR = torch.stack([event.trained_R for event in events]).cpu()
+            events = [
+                dataclasses.replace(event, train_loss_R=loss_R, trained_R=trained_R)
+                for event, loss_R, trained_R in zip(events, losses_KR, trained_KR, strict=True)
+            ]
+        return [loss for event in events for loss in list_mean_loss(event)]
 
 
 def list_mean_loss(event: Round) -> list[float]:

@@ -25,6 +25,11 @@ class Schedule(NamedTuple):
     ids_NB: Tensor
     keys_NB: Tensor | None
 
+    def unbind(self) -> list[Schedule]:
+        """Return the schedule of each step of a block, whose tensors have the steps as a further, first dimension."""
+        keys = [None] * len(self.ids_NB) if self.keys_NB is None else self.keys_NB.unbind()
+        return [Schedule(*one) for one in zip(self.steps_N.unbind(), self.ids_NB.unbind(), keys, strict=True)]
+
 
 @dataclass
 class Batch:
@@ -45,6 +50,12 @@ class Batch:
     worker_weights: Tensor | None = None
     ends_round: Tensor | None = None
     is_corrected: Tensor | None = None
+
+    def unbind(self) -> list[Batch]:
+        """Return the batch of each step of a block. All its steps have the same ``sizes`` and ``worker_weights``."""
+        names = ("inputs", "targets", "weights", "ids", "keys", "ends_round", "is_corrected")
+        by_step = {name: getattr(self, name).unbind() for name in names if getattr(self, name) is not None}
+        return [replace(self, **{name: one[k] for name, one in by_step.items()}) for k in range(len(self.ids))]
 
     def cut(self, parts: int) -> list[Batch]:
         """At most ``parts`` parts, as even as can be, whose losses add up to that of the whole."""

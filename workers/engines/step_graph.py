@@ -2,8 +2,8 @@
 
 A GPU is done with a layer of a small network before the CPU has asked for the next one, and N workers ask
 N times. Here the forward pass, backward pass and update of all workers are captured in CUDA graphs of up to
-512 rows, on parallel streams, so that a step is a few launches. Only the batch is made anew, outside of the
-graphs and for all workers at once, and copied to where they read it.
+512 rows, on parallel streams, so that a step is a few launches. The batches are made outside of the graphs
+(upcoming_batches.py), and each is copied to where they read it.
 
 The arithmetic is that of the ``loop`` engine, operator by operator; on a GPU the learning rate is rounded to
 float32, in which the fused update reads it from memory. Elsewhere than on a GPU nothing is captured: the same
@@ -24,9 +24,11 @@ from typing import NamedTuple, Protocol
 import torch
 from torch import Tensor
 
+from decentralized.data.core.batches import Batches
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.command import NOT_DETERMINISTIC
 from decentralized.workers.engines.step_batch import Batch
+from decentralized.workers.engines.upcoming_batches import UpcomingBatches
 
 STREAMS = 8  # branches of a graph; each holds the activations of one worker at a time
 GRAPHED_ROWS = 512  # rows of one graph: it has every kernel of every row
@@ -152,7 +154,7 @@ class FixedBatch:
         """The next batch, in the place of the one before."""
         for field in dataclasses.fields(batch):
             value = getattr(batch, field.name)
-            if isinstance(value, torch.Tensor):
+            if isinstance(value, torch.Tensor) and field.name not in ("sizes", "worker_weights"):  # which never change
                 getattr(self._batch, field.name).copy_(value)
 
     def row(self, row: int) -> Batch:
@@ -175,6 +177,7 @@ class FixedBatch:
 class Recorded(Protocol):
     """Describe the fleet (:mod:`workers.worker_vision`) whose steps are recorded, as far as a step needs it."""
 
+    batches: Batches
     device: torch.device
     num_rows: int
     row_sizes: list[int]
@@ -192,6 +195,7 @@ class StepGraph:
     """
 
     def __init__(self, fleet: Recorded):
+        self.upcoming = UpcomingBatches(fleet.batches.reach)
         self._sizes = fleet.row_sizes
         self._losses_R = torch.zeros(fleet.num_rows, device=fleet.device)
         # A tensor, since a number would be baked into the graph.
