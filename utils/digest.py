@@ -40,7 +40,7 @@ def digest_rows(name: str, matrix: Tensor) -> list[str]:
 def tensor_bytes(name: str, tensor: Tensor) -> tuple[bytes, Any]:
     """What is hashed of a tensor: its name, shape and type, and its bytes (without a copy, where it is contiguous)."""
     header = _header(name, tensor.shape, tensor.dtype)
-    return header, tensor.contiguous().reshape(-1).view(torch.uint8).numpy() if tensor.numel() else b""
+    return header, tensor.cpu().contiguous().reshape(-1).view(torch.uint8).numpy() if tensor.numel() else b""
 
 
 def _header(name: str, shape: Sequence[int], dtype: torch.dtype) -> bytes:

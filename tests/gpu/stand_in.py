@@ -169,6 +169,8 @@ def execute(func, args: tuple, kwargs: dict) -> Any:
     tensors = [t for t in leaves((args, kwargs)) if isinstance(t, Tensor)]
     ours = [t for t in tensors if isinstance(t, DeviceTensor)]
     if name in ("_pin_memory", "pin_memory"):
+        if ours:
+            raise DeviceError("only dense CPU tensors can be pinned")
         return pinned(args[0])
     if name == "is_pinned" and not ours:
         return is_pinned(args[0])

@@ -5,9 +5,12 @@ from types import SimpleNamespace
 from unittest import mock
 
 import pytest
+import torch
 from torch import nn
 
 import decentralized as dl
+from decentralized.utils.digest import digest_tensors
+from decentralized.utils.process.devices import send
 from tests.gpu.stand_in import stand_in
 from tests.own_process import in_own_process
 
@@ -35,3 +38,14 @@ def test_code_is_compared_on_the_device(flags):
         assert train().folder == run.folder and train(run_name="plain").folder.name == "plain"
         now.slope = 0.2
         assert train().folder.name == f"{run.folder.name}_code2" and log.errors == []
+
+
+@in_own_process
+def test_a_tensor_of_the_device_is_sent_again_and_hashed():
+    values = torch.arange(4.0)
+    with stand_in():
+        there = send(values, torch.device("cuda"))
+        with pytest.raises(RuntimeError, match="pinned"):
+            there.pin_memory()
+        assert send(there, torch.device("cuda")).tolist() == values.tolist()
+        assert digest_tensors({"rows": there}) == digest_tensors({"rows": values})

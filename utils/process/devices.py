@@ -49,6 +49,8 @@ def is_accelerator(device: torch.device) -> bool:
 def send(tensor: Tensor, device: torch.device) -> Tensor:
     """A tensor of the CPU on ``device``, without waiting for it: from pinned memory, a GPU takes it when it gets
     there."""
+    if tensor.device.type != "cpu":  # it was sent before
+        return tensor.to(device)
     if device.type != "cuda":  # Apple's GPUs could read it after it is freed (pytorch/pytorch#139550)
         return tensor.to(device)
     return tensor.pin_memory().to(device, non_blocking=True)
@@ -72,12 +74,6 @@ def suspend_autocast() -> Iterator[None]:
         for kind in list_autocasts():
             undo.enter_context(torch.autocast(kind, enabled=False))
         yield
-
-
-def fetch(tensor: Tensor) -> Tensor:
-    """A copy of a tensor of a GPU on the CPU, which holds its values once an event recorded now has passed."""
-    there = torch.empty(tensor.shape, dtype=tensor.dtype).pin_memory()
-    return there.copy_(tensor, non_blocking=True)
 
 
 def make_cudnn_deterministic() -> None:
