@@ -17,6 +17,8 @@ from torch.overrides import TorchFunctionMode
 
 from decentralized.networks.shared_norms import list_shared_norms
 
+TINY_WEIGHT = 1e-20  # lets a weight of zero pass the gradient of the mean on, and changes no other weight
+
 _collected = threading.local()
 
 
@@ -62,6 +64,39 @@ class Replacing(TorchFunctionMode):
         return (self.replacement if func is self.replaced else func)(*args, **(kwargs or {}))
 
 
+class NormWithMean(torch.autograd.Function):
+    """Normalize maps in channels_last on a GPU, and return their mean too, which has a gradient.
+
+    A separate mean would read the maps again, and add its gradient to all of theirs. BatchNorm's backward pass already
+    subtracts a constant from each channel, so here that gradient only changes the constant."""
+
+    @staticmethod
+    def forward(
+        ctx: Any, x: Tensor, weight: Tensor, bias: Tensor, mean: Tensor, variance: Tensor, eps: float
+    ) -> tuple[Tensor, Tensor]:
+        """Return the normalized maps and their mean. Leave the batch's statistics in the buffers."""
+        normalized, mean_K, inverse_deviation_K = torch.native_batch_norm(x, weight, bias, mean, variance, True, 1, eps)
+        ctx.save_for_backward(x, weight, mean_K, inverse_deviation_K)
+        return normalized, mean_K.view_as(mean_K)
+
+    @staticmethod
+    def backward(ctx: Any, *gradients: Tensor) -> tuple[Tensor | None, ...]:
+        """Return the gradients of the maps, the weight and the bias."""
+        x, weight, mean_K, inverse_deviation_K = ctx.saved_tensors
+        given = gradients[0].contiguous(memory_format=torch.channels_last), x, mean_K, inverse_deviation_K
+        sum_K, product_K, of_weight, of_bias = torch.batch_norm_backward_reduce(*given, weight, True, True, True)
+        weight = weight + TINY_WEIGHT
+        sum_K.addcdiv_(gradients[1], weight * inverse_deviation_K, value=-1)
+        count_1 = torch.full((1,), x.numel() // len(weight), dtype=torch.int32, device=x.device)
+        of_maps = torch.batch_norm_backward_elemt(*given, weight, sum_K, product_K, count_1)
+        return of_maps, of_weight, of_bias, None, None, None
+
+
+def are_mixed_maps_on_gpu(x: Tensor) -> bool:
+    """Return whether these are maps on which :class:`NormWithMean` saves time: a tenth of a round of ResNet18."""
+    return x.is_cuda and x.dtype == torch.bfloat16 and x.is_contiguous(memory_format=torch.channels_last)
+
+
 class MeasuringNorm(nn.Module):
     """Report each call of a layer in training.
 
@@ -86,6 +121,10 @@ class MeasuringNorm(nn.Module):
             momentum = 1.0  # a subclass may pass one of its own
             if self.layer_name in _collected.calls:  # the buffers hold those of the first call
                 mean, variance = mean.clone(), variance.clone()
+            if not self.is_batched and weight is not None and bias is not None and are_mixed_maps_on_gpu(x):
+                normalized, mean_K = NormWithMean.apply(x, weight, bias, mean, variance, eps)
+                self.report(Call(mean_K, variance))
+                return normalized
             mean_K = mean
             if x.requires_grad or self.is_batched:  # vmap hides requires_grad
                 # The gradient of a sum takes no memory, unlike that of a mean, or of the float32 of CUDA's autocast.
