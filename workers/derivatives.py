@@ -49,6 +49,7 @@ TOKEN = 64  # pixel values that a token counts for: each place of a text has a w
 PIECE = 128 * 3 * 32 * 32  # pixel values that are evaluated at once: the CNN's activations of more are 1.3 times
 OWN_GRADIENTS = 1 << 23  # floats of single samples' gradients that a thread holds
 LARGEST_PIECE = 500  # as slow a sample (freshly mapped memory), and those of fewer no faster
+PIECES_ON_GPU = 16  # at once: with fewer, it waits for the next operator
 WRONG = 0.01  # relative: derivatives that are further off finite differences are not PyTorch's rounding
 KEPT = 1 << 27  # floats that a thread's forward pass keeps for the backward pass, at most: 512 MiB
 KEPT_ON_GPU = 1 << 29
@@ -57,7 +58,7 @@ KEPT_ON_GPU = 1 << 29
 def piece_size(samples: Samples, model: nn.Module | None = None) -> int:
     """Samples that are evaluated at once."""
     if devices.is_accelerator(samples.targets_n.device):
-        return LARGEST_PIECE
+        return max(LARGEST_PIECE, PIECES_ON_GPU * count_small_piece(samples))
     size = count_small_piece(samples)
     return size if model is None else limit_batch(model, size)
 
@@ -216,7 +217,7 @@ class Derivatives:
 
             def keep(tensor: Tensor) -> Tensor:
                 storage = tensor.untyped_storage()
-                kept[storage._cdata] = storage.nbytes() // tensor.element_size()
+                kept[storage._cdata] = storage.nbytes() // max(4, tensor.element_size())  # bfloat16 counts half
                 return tensor.detach()  # the tensor itself would form a cycle with its graph, which is never freed
 
             inputs = samples.plain(torch.zeros(1, dtype=torch.long, device=samples.targets_n.device))[0]

@@ -3,6 +3,8 @@ operators, convolutions that know what has tangents."""
 
 from __future__ import annotations
 
+from functools import partial
+
 import torch
 from torch import Tensor, nn
 from torch.autograd import forward_ad
@@ -37,7 +39,25 @@ class OpenBatchNorm(MeasuringNorm):
         if weight is not None:
             scale = scale * weight
         shift = -mean * scale if bias is None else bias - mean * scale
+        is_plain_pass = not (training or torch.is_grad_enabled() or torch._C._are_functorch_transforms_active())
+        if is_plain_pass and x.dtype == torch.bfloat16:
+            return scale_channels(x, scale, shift)
         return (x * scale.view(shape) + shift.view(shape)).to(x.dtype)
+
+
+def scale_channels(x: Tensor, scale: Tensor, shift: Tensor) -> Tensor:
+    """Return x * scale + shift by BatchNorm's kernel. Plain operators would write all of bfloat16 as float32, twice.
+
+    The tangent is written out, because PyTorch's rule for that kernel does the same."""
+    (x, x_tangent), (scale, scale_tangent), (shift, shift_tangent) = map(forward_ad.unpack_dual, (x, scale, shift))
+    zeros, ones = torch.zeros_like(scale), torch.ones_like(scale)
+    apply = partial(nn.functional.batch_norm, x, zeros, ones, eps=torch.finfo(scale.dtype).tiny)
+    if x_tangent is None and scale_tangent is None and shift_tangent is None:
+        return apply(scale, shift)
+    tangent = apply(*(zeros if one is None else one for one in (scale_tangent, shift_tangent)))
+    if x_tangent is not None:
+        tangent.addcmul_(x_tangent, scale.to(x.dtype).view(-1, *[1] * (x.dim() - 2)))
+    return forward_ad.make_dual(apply(scale, shift), tangent)
 
 
 class OpenConv2d(nn.Conv2d):

@@ -16,6 +16,8 @@ from decentralized.networks import load_model
 from decentralized.utils.errors import WrongScores
 from decentralized.utils.registry import NETWORKS
 from decentralized.workers import derivatives
+from decentralized.workers.derivatives import enter_dual_level
+from decentralized.workers.stateless_layers import scale_channels
 from tests.runs import digits_job, finite_difference, recorded
 from tests.small_networks import shrink_networks
 
@@ -211,3 +213,15 @@ def test_a_released_run_frees_the_memory_of_its_parameters(method):
     run.release()
     gc.collect()
     assert all(storage.expired() for storage in storages)
+
+
+def test_channels_in_bfloat16_are_scaled_with_their_tangents():
+    generator = torch.Generator().manual_seed(0)
+    shapes = [(2, 3, 4, 4), (3,), (3,)] * 2
+    x, scale, shift, dx, dscale, dshift = (torch.randn(shape, generator=generator) for shape in shapes)
+    with torch.no_grad(), enter_dual_level():
+        duals = map(forward_ad.make_dual, (x.bfloat16(), scale, shift), (dx.bfloat16(), dscale, dshift))
+        found = forward_ad.unpack_dual(scale_channels(*duals))
+        scale, shift, dscale, dshift = (one[:, None, None] for one in (scale, shift, dscale, dshift))
+        for value, expected in zip(found, (x * scale + shift, dx * scale + x * dscale + dshift), strict=True):
+            assert (value - expected).norm() < 0.01 * expected.norm()
