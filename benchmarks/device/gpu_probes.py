@@ -167,6 +167,8 @@ def default_agreement(flags: str, device: str) -> Callable[[], dict[str, Any]]:
 
     def train_on(place: str) -> Tensor:
         job = build_command(f"{flags} --dtype float64 --lr {LR} --scheduler constant", place)
+        noise = torch.randint(16, job.samples.inputs_n.shape, generator=torch.Generator().manual_seed(0))
+        job.samples.inputs_n = job.samples.inputs_n ^ noise.to(job.samples.inputs_n)  # against ties in max-pooling
         fleet = job.make_fleet()
         deque(islice(Gossip().run(fleet, job), CORRECTED_ROUNDS), maxlen=0)
         return fleet.layout.canonical(fleet.rows_RD.cpu())
