@@ -313,10 +313,10 @@ def sent_rows(
     byzantine: Byzantine, rows_ND: Tensor, round_index: int, seed: int, layout: RowLayout | None = None
 ) -> dict[int, Tensor]:
     """What the bad workers send instead of their rows in a round: worker -> [D]. A pure function of (row, seed, worker,
-    round). An attack does not see the gaps of the ``layout``, which only a GPU has."""
+    round). Noise is drawn and scaled without the gaps of the ``layout``, which only a GPU has."""
     attack = ATTACKS[byzantine.attack]
     bad = [k for k in range(len(rows_ND)) if k in byzantine.workers]
-    if layout is None or layout.D == layout.num_floats:
+    if attack is not noise or layout is None or layout.D == layout.num_floats:
         return {k: attack(rows_ND[k], seed, k, round_index) for k in bad}
     spans = [entry.offset + torch.arange(entry.numel) for entry in layout.entries + layout.sharing]
     places = send(torch.cat(spans), rows_ND.device)
