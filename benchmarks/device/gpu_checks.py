@@ -303,7 +303,7 @@ def split_command(task: Task, network: str, epochs: int, claim: str) -> Figures:
 
 
 def scoring(task: Task) -> Figures:
-    """What the scores of ``cascade`` cost."""
+    """Time the scores of ``cascade`` against the training."""
     images, samples = ("digits", 96) if task.quick else ("3x32x32", 768)
     case = Case("cnn", images, 4 if task.quick else 8, 32, samples, 2 if task.quick else 10, 0.1, "threads", True)
     parts = ("training", "pass", "cascade")
