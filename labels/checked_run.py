@@ -6,9 +6,11 @@ Legend: R models of one moment, D floats a row, S sums of a ridge regression.
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
+from contextlib import closing
 from dataclasses import dataclass
 from functools import partial
+from itertools import islice
 from pathlib import Path
 
 from torch import Tensor
@@ -122,25 +124,34 @@ def choose_judging_rounds(run: FinishedRun) -> list[int]:
 def find_models(run: FinishedRun, rounds: list[int]) -> Iterator[Tensor]:
     """Yield the models [R, D] after these rounds, the last of which is the run's: kept ones, or else by replay."""
     job = run.job
+    missing = [done for done in rounds[:-1] if read_model(job, run.run_dir, done) is None]
+    with closing(replay_models(job, missing)) as replayed:
+        for done in rounds[:-1]:
+            model_1D = read_model(job, run.run_dir, done)
+            yield next(replayed) if model_1D is None else model_1D
+    yield job.once(f"final models of {run.run_dir} {run.final_state}", partial(read_final_models, run))
+
+
+def replay_models(job: Job, rounds: list[int]) -> Generator[Tensor, None, None]:
+    """Train again, and yield the models [R, D] after these rounds."""
     protocol = load_protocol(job.config)
     fleet = job.make_fleet()
     protocol.start(fleet, job)
-    missing = [done for done in rounds[:-1] if read_model(job, run.run_dir, done) is None]
-    replay = protocol.run(fleet, job)
-    with bar(max(missing, default=0), "replaying the training", "round", job.config.quiet or not missing) as ticks:
-        for done in rounds[:-1]:
-            if (model_1D := read_model(job, run.run_dir, done)) is not None:
-                yield model_1D
-                continue
-            for event in replay:
-                ticks.update(1)
-                if event.done == done:
-                    break
-            yield select_models(job, fleet)
+    with bar(rounds[-1], "replaying the training", "round", job.config.quiet) as ticks:
+        for event in islice(protocol.run(fleet, job), rounds[-1]):
+            ticks.update(1)
+            if event.done in rounds:
+                yield select_models(job, fleet)
+
+
+def read_final_models(run: FinishedRun) -> Tensor:
+    """Return the models [R, D] of the last checkpoint, which holds all workers and is slow to read."""
+    fleet = run.job.make_fleet()
+    load_protocol(run.job.config).start(fleet, run.job)
     final = run.read_final()
     checkpoint.restore(fleet, final.tensors)
     fleet.isolated = set(final.state.get("isolated", ()))
-    yield select_models(job, fleet)
+    return select_models(run.job, fleet)
 
 
 def select_models(job: Job, fleet: Fleet) -> Tensor:
