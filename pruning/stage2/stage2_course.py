@@ -74,13 +74,9 @@ def plan_course(basis: Basis) -> Course:
         return Course(False, None, {})
     schedule = fit_schedule(basis, epochs)
     keeps_last = job.config.keep_best and basis.stage2_epochs not in (None, basis.trained_epochs)
-    if basis.is_continued:
-        return Course(True, epochs, schedule, keeps_last)
-    if epochs == basis.trained_epochs:
+    if epochs == basis.trained_epochs and not basis.is_continued:
         schedule = {}
-    elif basis.has_other_network:  # which may bring its own warm-up and scheduler
-        schedule = {"milestones": schedule["milestones"]} if job.config.scheduler == "multistep" else {}
-    return Course(False, epochs, schedule, keeps_last)
+    return Course(basis.is_continued, epochs, schedule, keeps_last)
 
 
 def choose_epochs(basis: Basis) -> float | None:
@@ -104,6 +100,7 @@ def fit_schedule(basis: Basis, epochs: float) -> dict[str, Any]:
     if config.scheduler == "exponential":  # which could fall only after whole epochs
         steps = range(1, math.ceil(min(planned_epochs, basis.trained_epochs)))
         changes["scheduler"] = "multistep" if steps else "constant"
+        changes["gamma"] = config.gamma
         changes["milestones"] = tuple(epoch * scale for epoch in steps)
     return changes
 

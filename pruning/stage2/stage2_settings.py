@@ -13,6 +13,8 @@ from decentralized.scoring.stage1 import FinishedRun
 from decentralized.utils.config.conditions import list_takers, select_taken
 from decentralized.utils.config.pruning_flags import PruningConfig
 
+SCHEDULE = {"warmup_step": ("warmup_step",), "scheduler": ("scheduler", "milestones", "gamma")}
+
 
 def read_basis(stage1: FinishedRun) -> Basis:
     """Return what the plan of a stage 2 is made from."""
@@ -50,7 +52,9 @@ def list_settings(stage1: FinishedRun, ratio: float, course: Course) -> dict[str
         changes.setdefault("image_size", stage1.job.dataset.reading["size"])
     if is_cut and not config.ends_at_best:  # --patience ended stage 1 early, and stage 2 sees as many samples
         changes["max_rounds"] = math.ceil(rounds * config.batch_size / changes.get("batch_size", config.batch_size))
-    changes |= course.settings
+    # Only the parts of a schedule that another network takes from stage 1 follow the course.
+    own = {name for setting in SCHEDULE.keys() & changes for name in SCHEDULE[setting]}
+    changes |= {name: value for name, value in course.settings.items() if name not in own}
     if config.keep_best and not config.ends_at_best:  # stage 2 loses the flags that have excluded it
         changes["keep_best"] = False
     if config.model_B not in (None, config.model):  # stage 1 may itself have continued

@@ -29,6 +29,7 @@ from tests.pruning.tables import choose_for_auto
 from tests.runs import digits_job
 
 CONTINUE = ("--stage2_from", "stage1")
+OTHER_NETWORK = "--model_B linear --stage2_epochs 1 --stage2_from initial"
 HALF = ("--pruning_algorithm", "if", "--train_ratio", "0.5", "--epochs", "8", "--eval_every", "6")
 AUTO = ("--pruning_algorithm", "if", "--train_ratio", "auto")
 PAIRS = ("--flip_labels", "0.2", "--flip_kind", "pairs", "--max_train", "600", "--epochs", "12")
@@ -111,6 +112,10 @@ def test_a_resumed_run_and_a_replay_without_stage_1_have_the_same_bits(continued
         ("--scheduler exponential --gamma 0.5 --stage2_epochs 2", {"milestones": (0.5, 1, 1.5), "epochs": 2}),
         ("--max_rounds 6 --restarts 1", {"epochs": 0.5, "max_rounds": None, "restarts": ()}),
         ("--warmup_step 8 --stage2_epochs 1 --stage2_from initial", {"warmup_step": 2}),
+        (f"{OTHER_NETWORK} --warmup_step 8", {"warmup_step": 2}),
+        (f"{OTHER_NETWORK} --scheduler exponential --gamma 0.5", {"milestones": (0.25, 0.5, 0.75), "gamma": 0.5}),
+        (f"{OTHER_NETWORK} --warmup_step 8 --model_B_settings warmup_step=6", {"warmup_step": 6}),
+        (f"{OTHER_NETWORK} --scheduler exponential --model_B_settings scheduler=cosine", {"milestones": ()}),
     ],
 )
 def test_the_schedule_shrinks_with_the_stage(tmp_path, flags, expected):
