@@ -47,11 +47,12 @@ class Choice(NamedTuple):
     share: float = 0.5
     selection: str | None = None
     has_half_of_steps: bool = False
+    option: tuple[str, ...] = ()
 
     @property
     def name(self) -> str:
         """Return the name of its row."""
-        words = ["all samples" if self.method == ALL else self.method, self.selection]
+        words = ["all samples" if self.method == ALL else self.method, self.selection, *self.option]
         return ", ".join(filter(None, [*words, "half of the steps" if self.has_half_of_steps else None]))
 
 
@@ -106,9 +107,11 @@ MEMORIZING = {  # the data, the training and the shares
     "cnn_svhn": ("svhn", CNN, (0.5, 0.2)),
 }
 BASELINES = (("dice", None), ("delete", None), (RECORD, None), (RANDOM_SCORES, "dual"), ("el2n", "ccs"))
+CCS_CUTS = (0.2, 0.4)  # beside its default; the paper tunes the cut
 for name, (data, training, shares) in MEMORIZING.items():
     by_if = tuple(Choice(method, share) for share in shares for method in ("if", "random"))
     rivals = tuple(Choice(method, share, selection) for share in shares for method, selection in BASELINES)
+    rivals += tuple(Choice("el2n", share, "ccs", option=(f"cutoff={cut}",)) for share in shares for cut in CCS_CUTS)
     SETTINGS[f"memorized_{name}"] = Setting(data, training, by_if, seeds=3)
     SETTINGS[f"baselines_{name}"] = Setting(data, training, rivals, seeds=1, run=f"memorized_{name}")
 
@@ -119,6 +122,7 @@ class Options(OwnOptions):
     settings: tuple[str, ...] = option(("digits",), "what to measure", names=SETTINGS)
     seeds: tuple[int, ...] = option((), "in place of the seeds of each setting", nargs="*")
     methods: tuple[str, ...] = option((), "only the rows of these methods", nargs="*")
+    flags: str = option("", "further flags of main_pruned.py; give them another --results_dir")
     results_dir: str = option("results/benchmarks/influential_half", "where the trainings and the results are stored")
 
 
@@ -141,7 +145,7 @@ def measure_seed(options: Options, name: str, seed: int, choices: list[Choice]) 
     setting = SETTINGS[name]
     run_name = f"{setting.run or name}-{seed}"
     words = f"{setting.flags} --seed {seed} --pruning_algorithm if --threads 1 --resume --quiet --no-plots".split()
-    words += ["--results_dir", options.results_dir, "--run_name", run_name]
+    words += [*options.flags.split(), "--results_dir", options.results_dir, "--run_name", run_name]
     accuracies = {}
     with offer_data(options, setting) as data_flags, mock.patch.dict(INFLUENCE, {RECORD: score_alike}):
         open_run = cache(lambda: open_stage1(parse(PruningConfig, [*words, *data_flags], "")))
@@ -186,6 +190,7 @@ def measure_choice(open_run: Callable[[], Stage1], choice: Choice) -> float:
         pruning_algorithm=choice.method,
         train_ratio=choice.share,
         selection=choice.selection,
+        option=choice.option,
         stage2_epochs=stage1.config.epochs / 2 if choice.has_half_of_steps else stage1.config.stage2_epochs,
     )
     summary, _ = run_stage2(dataclasses.replace(stage1, config=config), choice.method, choice.share, reuse=True)
