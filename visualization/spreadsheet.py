@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import csv
 import io
+import math
 from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING
 
@@ -32,5 +33,10 @@ def encode_table(rows: Iterable[Sequence[object]]) -> bytes:
     """Return these rows as the content of a CSV file."""
     lines = io.StringIO()
     writer = csv.writer(lines, lineterminator="\n")
-    writer.writerows([plain(repr(cell) if isinstance(cell, float) else str(cell)) for cell in row] for row in rows)
+    writer.writerows([cell if is_number(cell) else plain(str(cell)) for cell in row] for row in rows)
     return encode_csv(lines.getvalue())
+
+
+def is_number(cell: object) -> bool:
+    """Return whether a cell needs no search for a formula, which is slow. A spreadsheet would compute -inf."""
+    return isinstance(cell, (int, float)) and cell != -math.inf
