@@ -264,8 +264,13 @@ def count_significant(influences_mG: np.ndarray, validation_samples: int) -> np.
     signs_GR = np.column_stack([np.ones(G), signs_GR[:, (signs_GR < 0).any(0)]])
     limit_R = np.full(signs_GR.shape[1], scipy.stats.t.ppf(STRICT, G - 1))
     limit_R[0] *= max(1, validation_samples / MOST_EVIDENCE) ** 0.5
-    blocks = np.split(influences_mG, range(BLOCK, m, BLOCK))
-    return np.sum([(compute_t(influences_bG, signs_GR) < limit_R).sum(0) for influences_bG in blocks], axis=0)
+    # No sign changes the norm of a sample's influences. So t is below its limit if their sum is below this many norms.
+    norms_R = limit_R * np.sqrt(G / (G - 1 + limit_R**2))
+    counts_R = np.zeros(len(limit_R), int)
+    for influences_bG in np.split(influences_mG, range(BLOCK, m, BLOCK)):
+        norms_b1 = np.linalg.norm(influences_bG, axis=1, keepdims=True).clip(min=1e-150)
+        counts_R += (influences_bG / norms_b1 @ signs_GR < norms_R).sum(0)
+    return counts_R
 
 
 def is_beyond_chance(counts_R: np.ndarray) -> bool:
@@ -276,17 +281,15 @@ def is_beyond_chance(counts_R: np.ndarray) -> bool:
 def mark_samples(influences_mG: np.ndarray, mean_size: float) -> Harm:
     """Return the harmful and the helpful samples, once chance is ruled out. ``mean_size``: of all mean influences."""
     G = influences_mG.shape[1]
-    t_m = compute_t(influences_mG, np.ones((G, 1)))[:, 0]
+    t_m = compute_t(influences_mG)
     is_large_m = influences_mG.mean(1) < -NEGLIGIBLE * mean_size
     return Harm(is_large_m & (t_m < scipy.stats.t.ppf(LENIENT, G - 1)), t_m > scipy.stats.t.isf(STRICT, G - 1))
 
 
-def compute_t(influences_bG: np.ndarray, signs_GR: np.ndarray) -> np.ndarray:
-    """Return each sample's mean influence in standard errors [b, R], with these signs on the folds."""
-    G = len(signs_GR)
-    means_bR = influences_bG @ signs_GR / G
-    variances_bR = (np.square(influences_bG).mean(1, keepdims=True) - np.square(means_bR)) / (G - 1)
-    return means_bR / np.sqrt(variances_bR.clip(min=1e-300))
+def compute_t(influences_mG: np.ndarray) -> np.ndarray:
+    """Return each sample's mean influence in standard errors [m]."""
+    variances_m = influences_mG.var(1, ddof=1) / influences_mG.shape[1]
+    return influences_mG.mean(1) / np.sqrt(variances_m.clip(min=1e-300))
 
 
 def mark_by_scores(harm: Harm, scores_m: np.ndarray, is_tested_m: np.ndarray) -> Harm:

@@ -11,7 +11,7 @@ from sklearn.datasets import load_digits
 from sklearn.linear_model import LogisticRegression
 
 from decentralized.attribution import harm
-from decentralized.attribution.harm import Harm, compute_t, find_harmful_samples, mark_by_scores
+from decentralized.attribution.harm import Harm, compute_t, count_significant, find_harmful_samples, mark_by_scores
 from decentralized.pruning.choosing.stored_harm import examine_run
 from decentralized.scoring.stage1 import open_stage1
 from decentralized.utils.config.parser import parse
@@ -76,12 +76,13 @@ def test_arrays_that_do_not_fit_are_refused(change, reason):
 def test_t_is_students():
     influences = draw_noise(0)
     expected = scipy.stats.ttest_1samp(influences, 0, axis=1).statistic
-    assert compute_t(influences, np.ones((100, 1)))[:, 0] == pytest.approx(expected)
+    assert compute_t(influences) == pytest.approx(expected)
+    assert count_significant(influences - 0.1, 100)[0] == (compute_t(influences - 0.1) < -1.9842).sum() > 0
 
 
 def test_a_share_that_chance_explains_counts_as_none():
     noises = [draw_noise(seed) for seed in range(60)]
-    assert sum((compute_t(noise, np.ones((100, 1))) < -2).mean() > 0.05 for noise in noises) > 5
+    assert sum((compute_t(noise) < -2).mean() > 0.05 for noise in noises) > 5
     assert sum(np.any(find_harm(noise, 100)) for noise in noises) <= 2
 
 

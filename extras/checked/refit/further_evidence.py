@@ -84,7 +84,7 @@ def find_harmful(run: CheckedRun) -> np.ndarray:
     is_tested_n = torch.isin(labels[job.train_ids], labels[job.val_ids]).numpy()
     is_counted_n = job.sample_weights_n[job.train_ids].numpy() > 0
     result = harm.examine_influences(influences_nG, len(job.val_ids), is_tested_n, is_counted_n)
-    t_n = harm.compute_t(result.influences_mG, np.ones((influences_nG.shape[1], 1)))[:, 0]
+    t_n = harm.compute_t(result.influences_mG)
     return (t_n < -1) & result.is_found
 
 
