@@ -32,7 +32,13 @@ from decentralized.storage.tensor_files import Unfinished
 from decentralized.training.core.final_pass import attach_network, compute_pass, load_pass
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.measuring.evaluation_plan import is_large_run
-from decentralized.training.protocols import check_differentiable, count_epochs, find_derivative_obstacle, load_protocol
+from decentralized.training.protocols import (
+    check_differentiable,
+    count_epochs,
+    find_derivative_obstacle,
+    load_protocol,
+    make_round,
+)
 from decentralized.training.storage import checkpoint
 from decentralized.training.storage.kept_models import choose_rounds, read_model
 from decentralized.training.storage.same_run import MOST_DRIFT, measure_drift
@@ -43,7 +49,7 @@ from decentralized.utils.random import uniform
 from decentralized.workers.derivatives import Derivatives
 from decentralized.workers.evaluation import compute_outputs, losses_of_each
 from decentralized.workers.optimizers import Adam, moments_of, state_size
-from decentralized.workers.rounds import begin_round, end_round, sent
+from decentralized.workers.rounds import sent
 from decentralized.workers.worker_vision import Fleet, State
 
 PLANS = 8  # rounds whose plans are held: a matrix of many workers takes as much as their models
@@ -166,9 +172,13 @@ class RecordedRun:
                 break
         return is_left_n.nonzero()[:, 0]
 
+    def find_round(self, t: int) -> int:
+        """Return the round of a local step."""
+        return bisect_right(self.first_step, t) - 1
+
     def step(self, t: int) -> Step:
         """The plan of local step t."""
-        r = bisect_right(self.first_step, t) - 1
+        r = self.find_round(t)
         return replace(self._plan(r).step(t - self.first_step[r]), own_floats=self.job.engine.layout.own_floats)
 
     def adam_step(self, t: int) -> AdamStep | None:
@@ -179,18 +189,10 @@ class RecordedRun:
 
     def _advance(self) -> None:
         """One local step forward."""
-        step = self.step(self._now)
-        if step.first:
-            begin_round(self.fleet, step.round, step.reset)
-        if self._adam and self._now in self._watched:
-            self._adam_steps[self._now] = self._train_by(self._adam, step)
-        else:
-            self._train(step)
-        if step.last:
-            if self._sent is not None and self._now in self._watched:
-                statistics_NS = self.fleet.rows_RD[:, self.P :].clone()
-                self._sent[self._now] = Sent(sent(self.fleet, step.round), statistics_NS)
-            end_round(self.fleet, step.round)
+        r = self.find_round(self._now)
+        s = self._now - self.first_step[r]
+        before_NP = self.fleet.state_RS[:, : self.P].clone() if self._adam and self._now in self._watched else None
+        make_round(self.fleet, self.job, self._plan(r), r, range(s, s + 1), partial(self._note_step, before_NP))
         self._replayed(self._now)
         self._now += 1
         if done := self._checked_rounds.get(self._now):
@@ -218,14 +220,20 @@ class RecordedRun:
         if self._now > 0 and self.num_steps in self._checked_rounds:
             self._go(self.num_steps)
 
-    def _train(self, step: Step) -> None:
-        """Make a local step, without what precedes and follows it in its round."""
-        self.fleet.step(step.numbers_N, step.lr, None if step.active is None else list(step.active))
+    def _note_step(self, before_NP: Tensor | None) -> None:
+        """Hold what derivatives need of the step that has just been made. ``before_NP``: Adam's first moments."""
+        if self._now not in self._watched:
+            return
+        step = self.step(self._now)
+        if self._adam and before_NP is not None:
+            self._adam_steps[self._now] = self._differentiate_adam(self._adam, step, before_NP)
+        if step.last and self._sent is not None:
+            self._sent[self._now] = Sent(sent(self.fleet, step.round), self.fleet.rows_RD[:, self.P :].clone())
 
-    def _train_by(self, adam: Adam, step: Step) -> AdamStep:
-        """The local step, with what its derivative needs."""
-        before_NP = self.fleet.state_RS[:, : self.P].clone()
-        self._train(step)
+    def _differentiate_adam(self, adam: Adam, step: Step, before_NP: Tensor) -> AdamStep:
+        """Return the derivative of a step. The beginning of its round may have reset the moments before it."""
+        for row in self.fleet.rows_of(list(step.reset)):
+            before_NP[row] = 0
         (first_NP, second_NP), steps_N1 = moments_of(adam, self.P, self.fleet.state_RS)
         active = set(self.fleet.owned if step.active is None else step.active)
         trained_N = torch.tensor([k in active for k in self.fleet.owned])
@@ -240,6 +248,7 @@ class RecordedRun:
         held = held or {}
         best = max([u for u in (*held, *self._on_disk) if u <= t], default=0)
         if not best <= self._now <= t:
+            self.fleet.isolated = set()  # a row that is not finite is isolated again before it is averaged
             if best in held or best == 0 and 0 not in self._on_disk:
                 self.fleet.put_back(held.get(best, self._start))
                 if best not in held:

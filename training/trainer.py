@@ -151,11 +151,11 @@ class Trainer:
         """All remaining rounds, or those until a signal arrives that is held back."""
         clock = time.perf_counter()
         self._keep_state_before()
-        # Each turn of this loop is a finished round. Protocol.run (training/protocols/__init__.py) makes it:
+        # Each turn of this loop is a finished round. make_round (training/protocols/__init__.py) makes it:
         #   1. Gossip.plan (training/protocols/gossip.py) gives the learning rate and the mixing matrix W.
         #   2. train_round calls Fleet.step, --local_steps times.
         #   3. mix_round calls Fleet.mix with W.
-        # These stand apart because algorithms override them, and because scoring replays rounds without a trainer.
+        # It stands apart because scoring replays rounds without a trainer.
         for event in self.participants.run_rounds(self.protocol, self.fleet, self.job, self.done):
             self.done = event.done
             self.count_costs(event)

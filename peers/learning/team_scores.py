@@ -11,7 +11,6 @@ from __future__ import annotations
 
 import dataclasses
 import math
-from bisect import bisect_right
 from collections.abc import Collection, Iterator
 from functools import partial
 from pathlib import Path
@@ -51,17 +50,13 @@ class JournalRun(RecordedRun):
 
     fleet: PeerFleet
 
-    def find_round(self, t: int) -> int:
-        """Return the round of a local step."""
-        return bisect_right(self.first_step, t) - 1
-
     def _advance(self) -> None:
         self.fleet.enter_round(self.find_round(self._now))
         super()._advance()
 
-    def _train(self, step: Step) -> None:
-        super()._train(step)
+    def _note_step(self, before_NP: Tensor | None) -> None:
         self.fleet.enter_round(self.find_round(self._now), is_end=True)
+        super()._note_step(before_NP)
 
 
 class MaskedRun(RecordedRun):

@@ -23,3 +23,10 @@ def test_only_methods_that_replay_are_refused_and_only_while_it_drifts(tmp_path,
         assert not list(tmp_path.rglob("*.zarr"))
         assert stage1.scores("if")[0].any()
     assert stage1.scores("cascade")[0].any()
+
+
+def test_a_replay_averages_by_the_rule_of_the_training(tmp_path):
+    flags = "--aggregation", "median", "--max_rounds", "3", "--pruning_algorithm", "if"
+    run = open_stage1(parse(PruningConfig, arguments(tmp_path, *flags), "")).run
+    [(_, rows)] = run.forwards([run.num_steps])
+    assert rows.equal(run.final())

@@ -25,7 +25,7 @@ import inspect
 import math
 import reprlib
 from abc import ABC, abstractmethod
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from functools import cached_property
 from typing import Any
@@ -217,11 +217,7 @@ class Protocol(ABC):
         for r in range(first, self.rounds(job)):
             self.decide(fleet, job, r)
             plan = self.plan(job, r)
-            loss_R = train_round(fleet, plan)
-            if job.config.on_bad_worker == "isolate" and fleet.replicas == 1:  # one replica must not change another
-                fleet.isolate(loss_R)
-            mix_round(fleet, job, plan, r)
-            yield finished(fleet, plan, r + 1, loss_R)
+            yield finished(fleet, plan, r + 1, make_round(fleet, job, plan, r))
 
     def states(self, fleet: Fleet, job: Job) -> dict[str, Tensor]:
         """Return the matrices that the algorithm keeps from round to round, as they are at the start of the run."""
@@ -312,14 +308,34 @@ def check_differentiable(config: Config) -> None:
         raise UsageError(obstacle)
 
 
-def train_round(fleet: Fleet, plan: RoundPlan) -> Tensor:
-    """Make the local steps of a round, and what precedes them; return the summed training loss [R]."""
-    begin_round(fleet, plan.linear, plan.reset)
+def make_round(
+    fleet: Fleet, job: Job, plan: RoundPlan, r: int, steps: range | None = None,
+    after_steps: Callable[[], None] | None = None,
+) -> Tensor:  # fmt: skip
+    """Make round ``r`` for a training, an audit or a replay. Return the summed training loss [R].
+
+    A replay reads the state between local steps. So it asks for only some ``steps`` at a time, and is called
+    ``after_steps``, before the workers average."""
+    loss_R = train_round(fleet, plan, steps)
+    if after_steps is not None:
+        after_steps()
+    if steps is None or steps.stop >= plan.num_steps:
+        if job.config.on_bad_worker == "isolate" and fleet.replicas == 1:  # one replica must not change another
+            fleet.isolate(loss_R)
+        mix_round(fleet, job, plan, r)
+    return loss_R
+
+
+def train_round(fleet: Fleet, plan: RoundPlan, steps: range | None = None) -> Tensor:
+    """Make these local steps of a round (default: all), and what precedes the first. Return their summed loss [R]."""
+    steps = range(plan.num_steps) if steps is None else steps
+    if steps.start == 0:
+        begin_round(fleet, plan.linear, plan.reset)
     loss_R = torch.zeros(fleet.num_rows, device=fleet.device)
-    for s in range(plan.num_steps):
+    for s in steps:
         workers = [k for k in plan.workers_at(s) if k not in fleet.isolated]
         loss_R += fleet.step(plan.first_N + s, plan.lr, workers)
-    if fleet.watch is not None:
+    if fleet.watch is not None and steps.stop >= plan.num_steps:
         fleet.watch()
     return loss_R
 
