@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from decentralized.experiments.several_values import GridConfig, remove_flags, spell_settings, split_flags
-from decentralized.experiments.shared_defaults import read_shared_settings, share_defaults
+from decentralized.experiments.shared_defaults import choose_shared_settings, read_shared_settings
 from decentralized.utils.args import Config
 from decentralized.utils.config.conditions import (
     check_options,
@@ -45,11 +45,6 @@ def list_cells(argv: Sequence[str], kind: type[Config]) -> tuple[dict[str, list[
     """Return the flags with several values, and a cell for each combination. The cells have no folder yet."""
     fixed, axes, options = split_flags(argv, kind)
     varied_flags = list(axes)
-    first_values = [word for name, values in axes.items() for word in (f"--{name}", values[0])]
-    with name_cell({name: values[0] for name, values in axes.items()}):
-        first_flags = read_flags(kind, [*fixed, *first_values], "")
-    if axes or options:
-        fixed += spell_settings(read_shared_settings(kind, {**first_flags, **({"option": ()} if options else {})}))
     axes |= {name_option(name, GridConfig): values for name, values in options.items() if len(values) > 1}
     count = math.prod(map(len, axes.values()))
     if count > MOST_RUNS:
@@ -62,8 +57,8 @@ def list_cells(argv: Sequence[str], kind: type[Config]) -> tuple[dict[str, list[
         lines.append([*fixed, *(word for name in varied_flags for word in (f"--{name}", settings[name]))])
         with name_cell({name: settings[name] for name in varied_flags}):
             given.append(read_flags(kind, lines[-1], ""))
-    has_record = given[0].keys() & {"config", "stage1_dir"}
-    shared = [{} for _ in given] if has_record else share_defaults(kind, given)
+    stored = read_shared_settings(kind, given[0] | ({"option": ()} if options else {})) if axes or options else {}
+    shared = choose_shared_settings(kind, given, stored)
 
     # 2. Each becomes a cell, unless an earlier one trains the same, as with 0.1 and 0.10.
     cells: dict[str, Cell] = {}

@@ -35,7 +35,8 @@ UNNAMED = (  # flags that change a pruning, but not the name of its folder
 
 def reuse_runs(cells: Sequence[Cell], root: Path) -> list[Cell]:
     """Return the cells. One whose folder is empty gets the folder of the same run below ``root``, if there is one."""
-    runs = index_runs(root)
+    # Cells never share a run: as jobs, they would lock each other out.
+    runs = index_runs(root, skipped={find_pruning_folder(cell.config) for cell in cells})
     placed = []
     for cell in cells:
         with contextlib.suppress(UsageError), refuse_without_memory():  # the cell reports it in its turn
@@ -47,13 +48,13 @@ def reuse_runs(cells: Sequence[Cell], root: Path) -> list[Cell]:
     return placed
 
 
-def index_runs(root: Path) -> dict[str, list[Path]]:
+def index_runs(root: Path, skipped: set[Path]) -> dict[str, list[Path]]:
     """Return the runs below a folder by the digest of their settings."""
     runs: dict[str, list[Path]] = {}
     for folder in [root, *sorted(path for pattern in PLACES for path in root.glob(pattern))]:
         with contextlib.suppress(UsageError, KeyError, TypeError):  # no run, or a damaged one
             settings = read_json(RunFolder(folder).stage1.config_path)["identity"]["settings"]
-            if folder.name and not RunFolder(folder).list_experiments():
+            if folder.name and folder not in skipped and not RunFolder(folder).list_experiments():
                 runs.setdefault(settings, []).append(folder)
     return runs
 

@@ -14,7 +14,7 @@ from typing import Any
 from decentralized.utils.args import Config
 from decentralized.utils.config.conditions import without_effect
 from decentralized.utils.config.defaults import choose_defaults, is_default, needs_data_size
-from decentralized.utils.config.named_run import list_continued_cells
+from decentralized.utils.config.named_run import list_continued_cells, read_planned_seeds
 from decentralized.utils.config.parser import make_config
 from decentralized.utils.config.skew_flags import REMEDIES
 from decentralized.utils.errors import UsageError
@@ -38,8 +38,24 @@ def read_shared_settings(command: type[Config], flags: Mapping[str, Any]) -> dic
     names = [name for name in dict.fromkeys([*first.changing_results(), "seeds"]) if name not in flags]
     shared = [name for name in names if all(getattr(other, name) == getattr(first, name) for other in others)]
     settings = {name: getattr(first, name) for name in shared if getattr(first, name) not in (None, ())}
+    stages = cells[0].list_first_stages()
+    if hasattr(command, "stage") and len(stages) == 1 and not read_planned_seeds(stages[0]):
+        settings.pop("seeds", None)  # with prunings, a single seed has a folder too
     idle = dict(without_effect(first, settings))
     return {name: value for name, value in settings.items() if name not in idle and not is_default(first, name)}
+
+
+def choose_shared_settings(command: type[Config], cells: Sequence[Flags], stored: Flags) -> list[dict[str, Any]]:
+    """Return the further flags of each cell: the settings of the ``stored`` runs, and the defaults that it shares."""
+    if cells[0].keys() & {"config", "stage1_dir"}:
+        return [dict(stored) for _ in cells]
+    shared = share_defaults(command, cells)
+    # What this command gives to some cells must not reach the others, just because those were trained first.
+    given_to_some = [setting for defaults in shared for setting in defaults.items()]
+    kept = {name: value for name, value in stored.items() if (name, value) not in given_to_some}
+    if kept:
+        shared = share_defaults(command, [{**flags, **kept} for flags in cells])
+    return [kept | defaults for defaults in shared]
 
 
 def share_defaults(command: type[Config], cells: Sequence[Flags]) -> list[dict[str, Any]]:

@@ -30,7 +30,7 @@ from decentralized.training.storage.stored_corrections import store_corrections
 from decentralized.utils.args import Config
 from decentralized.utils.config.augmentation import may_augment_photos
 from decentralized.utils.config.conditions import WITHOUT_SERVER, asks_graph
-from decentralized.utils.config.origins import find_end_of_seeds, find_origins
+from decentralized.utils.config.origins import describe_seeds, find_origins
 from decentralized.utils.config.recipes import describe_variant
 from decentralized.utils.config.skew_flags import REMEDIES, is_used
 from decentralized.utils.process.notes import NoteKind, get_kind
@@ -68,10 +68,8 @@ def write_record(job: Job, run_dir: Path, shards: Sequence[Tensor], notes: Mappi
         write_json(folder.corruption_path, job.corruption)
     if (origins := find_origins(job.config)) is not None:
         notes = {"origins": origins, **notes}
-    if end := find_end_of_seeds():
-        notes = {"end_of_seeds": end, **notes}
     # Last: a folder with this file is a run, whole but for its training.
-    write_json(folder.config_path, {**describe(job), **notes})
+    write_json(folder.config_path, {**describe(job), **describe_seeds(), **notes})
 
 
 def update_execution(job: Job, run_dir: Path) -> None:

@@ -56,7 +56,8 @@ def locate_named_run(config_class: type[Config], given: Mapping[str, Any]) -> di
     if not runs[0].is_seed or runs[0].path == locate_name(config_class, given).path:
         return place
     seeds = [int(run.path.name.removeprefix("seed-")) for run in runs]
-    end = max(seeds[-1] + 1, seeds[0] + 2, *map(read_end_of_seeds, stages))
+    seeds = sorted({*seeds, *(seed for stage in stages for seed in read_planned_seeds(stage))})
+    end = max(seeds[-1] + 1, seeds[0] + 2)
     first = given.get("seed", seeds[0])
     if first == end - 1 and "seeds" not in given:
         run_name = quote_word(f"{given['run_name']}/seed-{first}")
@@ -64,12 +65,14 @@ def locate_named_run(config_class: type[Config], given: Mapping[str, Any]) -> di
     return place | {"seed": first, "seeds": max(2, end - first)}
 
 
-def read_end_of_seeds(stage: RunFolder) -> int:
-    """Return the seed after the last one that the command of a stage asked for, or 0."""
-    try:
-        return int(read_json(stage.config_path)["end_of_seeds"])
-    except (UsageError, KeyError, TypeError, ValueError):
-        return 0
+def read_planned_seeds(stage: RunFolder) -> list[int]:
+    """Return the last and the first of the seeds that the command of a stage asked for, as far as it records them."""
+    seeds = []
+    with contextlib.suppress(UsageError, KeyError, TypeError, ValueError):
+        record = read_json(stage.config_path)
+        seeds.append(int(record["end_of_seeds"]) - 1)
+        seeds.append(int(record["first_seed"]))
+    return seeds
 
 
 def find_last_pruning(config_class: type[Config], given: Mapping[str, Any]) -> str | None:

@@ -26,10 +26,11 @@ def remember_flags(command: type[Config], flags: Mapping[str, Any]) -> None:
         undo_at_end(_given.pop)
 
 
-def find_end_of_seeds() -> int | None:
-    """Return the seed after the last one of ``--seeds``, so that ``--resume`` knows those that have not begun."""
+def describe_seeds() -> dict[str, int]:
+    """Return the range of ``--seeds``, so that ``--resume`` knows those that have not begun."""
     flags = _given[-1] if _given else {}
-    return flags.get("seed", Config.seed) + flags["seeds"] if flags.get("seeds", 1) > 1 else None
+    first, count = flags.get("seed", Config.seed), flags.get("seeds", 1)
+    return {"first_seed": first, "end_of_seeds": first + count} if count > 1 else {}
 
 
 def find_origins(config: Config) -> dict[str, str] | None:
