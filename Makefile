@@ -112,7 +112,7 @@ $(VENV)/slurm: $(VENV)/core requirements/slurm.txt
 	$(INSTALL) -r requirements/slurm.txt
 	@touch $@
 
-test-slurm: $(VENV)/dev $(VENV)/slurm  ## coalitions as jobs of a SLURM of one node (Debian: slurmctld slurmd slurm-client munge)
+test-slurm: $(VENV)/dev $(VENV)/slurm  ## coalitions and a sweep as jobs of a SLURM of one node (Debian: slurmctld slurmd slurm-client munge)
 	$(RUN) -m pytest tests/extras/clusters/test_slurm.py -m slurm -rs
 
 ANVIL := $(VENV)/anvil/node_modules/.bin

@@ -5,6 +5,7 @@
     python main.py --mode exponential --num_workers 16    another graph
     python main.py --no-dirichlet                         IID shards
     python main.py --mode ring all --alpha 0.1 1          several values: all combinations, compared
+    python main.py --mode ring all --seeds 3 --list       print a command for each run, for a job array
     torchrun --nproc-per-node 2 main.py ...               the same run in several processes
     python main.py --dataset_name cifar10 --download --model resnet18 --num_workers 16 --epochs 30
     python -m visualization.plot_utils results/NAME --loss    plot the saved loss curves again
@@ -26,7 +27,7 @@ import dataclasses
 from pathlib import Path
 from typing import Any
 
-from decentralized.experiments.several_values import has_several_values
+from decentralized.experiments.several_values import is_experiment
 from decentralized.flag_check import has_pruning_flag
 from decentralized.storage import sentences
 from decentralized.storage.folder_reader import RunFolder
@@ -51,7 +52,7 @@ def main(argv: list[str]) -> int:
     # 1. Parse.
     if has_pruning_flag(argv):
         return load_command("prune")(argv)
-    if has_several_values(argv, Config):
+    if is_experiment(argv, Config):
         from decentralized.experiments.training_grid import run_grid
 
         with time_command(None, is_quiet="--quiet" in argv):

@@ -4,6 +4,7 @@ sample with a positive score lowers the expected error on the validation samples
 
     python main_pruned.py --pruning_algorithm if --train_ratio auto  remove what harms
     python main_pruned.py --pruning_algorithm if dice delete         compare methods
+    python main_pruned.py --train_ratio 0.3 0.6 --seeds 3 --list     print a command for each run, for a job array
     python main_pruned.py --wrong_labels relabel                     correct wrong labels
     python main_pruned.py --audit                                    test the scores
     python -m visualization.plot_utils results/NAME --loss           plot the saved loss curves
@@ -23,7 +24,7 @@ else:
 
 from typing import Any
 
-from decentralized.experiments.several_values import has_several_values
+from decentralized.experiments.several_values import is_experiment
 from decentralized.pruning.choosing.kept_samples import select_kept_samples
 from decentralized.pruning.choosing.ratio_choice import choose_ratio
 from decentralized.pruning.jobs.correcting import clean_labels
@@ -46,7 +47,7 @@ from decentralized.utils.config.pruning_flags import PruningConfig
 @command
 def main(argv: list[str]) -> int:
     """Run the command ``python main_pruned.py`` with the flags in ``argv``."""
-    if has_several_values(argv, PruningConfig):
+    if is_experiment(argv, PruningConfig):
         from decentralized.experiments.pruning_grid import run_experiment
 
         with time_command(None, is_quiet="--quiet" in argv):

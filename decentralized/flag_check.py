@@ -11,7 +11,7 @@ import ast
 import importlib.util
 from pathlib import Path
 
-from decentralized.experiments.several_values import has_several_values
+from decentralized.experiments.several_values import GridConfig, is_experiment
 from decentralized.utils.args import Config
 from decentralized.utils.config.fields import check_value
 from decentralized.utils.config.parser import Help, Parser, read_flags
@@ -33,7 +33,7 @@ def check_flags(module: str, argv: list[str]) -> None:
 
 def check_script_flags(config_class: type[Config], argv: list[str], description: str) -> None:
     """Check each flag of one of the two scripts by itself."""
-    if has_several_values(argv, config_class):  # a grid has further flags, and checks all its cells
+    if is_experiment(argv, config_class):  # a grid has further flags, and checks all its cells
         return
     for name, value in read_flags(config_class, argv, description).items():
         check_value(config_class.__dataclass_fields__[name], spell_graph(value) if name == "mode" else value)
@@ -50,7 +50,7 @@ def has_pruning_flag(argv: list[str]) -> bool:
     """Return whether a command line has a flag that only main_pruned.py takes."""
     flags = [word[2:].partition("=")[0] for word in argv if word.startswith("--")]
     names = {flag.replace("-", "_").removeprefix("no_") for flag in flags}
-    return bool(names & (PruningConfig.__dataclass_fields__.keys() - Config.__dataclass_fields__.keys()))
+    return bool(names & (PruningConfig.__dataclass_fields__.keys() - GridConfig.__dataclass_fields__.keys()))
 
 
 def read_label_flags(argv: list[str], description: str) -> argparse.Namespace:

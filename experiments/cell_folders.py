@@ -13,6 +13,8 @@ from typing import Any
 from decentralized.experiments.cells import Cell
 from decentralized.storage.folder_reader import RunFolder
 from decentralized.storage.upgrade import read_run_config
+from decentralized.training.runner import follow_first_seed
+from decentralized.training.storage.run_folder import find_run_folder, name_run
 from decentralized.utils.config.from_record import absolute
 from decentralized.utils.digest import digest_json
 from decentralized.utils.errors import UsageError
@@ -45,16 +47,28 @@ def place_cells(cells: Sequence[Cell], grid_name: str) -> list[Cell]:
     """Give each cell its folder, below ``--run_name`` or this name."""
     placed = []
     for cell in cells:
-        config, words = cell.config, cell.words
+        config = cell.config
         folder = str(Path(config.results_dir) / (config.run_name or shorten_name(grid_name, config.results_dir)))
         name = shorten_name(cell.name, folder)
-        if config.dataset_path and not {"--dataset_name", "--config"} & set(words):
-            words = [*words, "--dataset_name", config.dataset_name]
         own = dataclasses.replace(config, results_dir=folder, run_name=name, resume=not config.overwrite)
         if not config.overwrite and "separate_tests" not in cell.settings and has_older_split(Path(folder)):
             own = dataclasses.replace(own, separate_tests=False)
-        placed.append(Cell(name, cell.settings, words, own))
+        placed.append(Cell(name, cell.settings, cell.words, own))
     return placed
+
+
+def split_seeds(setting: Cell, has_seed_folders: bool) -> list[Cell]:
+    """Return a cell for each seed of a setting."""
+    config = setting.config
+    if config.seeds == 1 and not has_seed_folders:
+        return [dataclasses.replace(setting, name=name_run(config), config=config)]
+    cells = []
+    first = RunFolder(find_run_folder(config)).locate_seed(config.seed)
+    for seed in range(config.seed, config.seed + config.seeds):
+        name = RunFolder(name_run(config)).locate_seed(seed).path.as_posix()
+        of_seed = follow_first_seed(dataclasses.replace(config, seed=seed, seeds=1, run_name=name), first)
+        cells.append(dataclasses.replace(setting, name=name, config=of_seed))
+    return cells
 
 
 def has_older_split(folder: Path) -> bool:

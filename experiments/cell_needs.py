@@ -51,7 +51,7 @@ def plan_cells(cells: Sequence[Cell], work: Work, is_in_process: bool) -> list[C
     if "RANK" in os.environ:
         raise UsageError("torchrun trains one run: give each flag one value, or use --cluster without torchrun.")
     if first.cluster == "recipes":
-        raise UsageError("--cluster recipes is not available for a grid: use local:K, slurm:K or a Dask scheduler.")
+        raise UsageError("--cluster recipes is not available for several values: --list prints a command for each run.")
     trainings = work.count_trainings(first)
     finished = {cell.name: 0 if first.overwrite else work.count_finished(cell.config) for cell in cells}
     done = sum(finished.values())

@@ -64,13 +64,20 @@ class Trainings(Work):
         config = resolve_workers(config)
         folder = find_run_folder(config)
         with lock_run_folder(folder):
-            is_finished = config.resume and self.count_finished(config) == config.seeds
             summary, run_dirs = train_seeds(config)
             if summary.get("is_guessing"):
                 warnings.warn(f"{folder.name}: {describe_guessing(summary, config.to_json())}", stacklevel=2)
-            if config.plots and not (is_finished and RunFolder(folder).report_path.is_file()):
+            if config.plots and needs_report(RunFolder(folder), run_dirs):
                 draw_run(run_dirs, folder)
         return [describe_training(run_dir) for run_dir in run_dirs]
+
+
+def needs_report(run: RunFolder, run_dirs: list[Path]) -> bool:
+    """Return whether a run has no report, or has trained since. A single seed of several, as in a job, gets none."""
+    if run.is_seed:
+        return False
+    last_training = max(RunFolder(run_dir).summary_path.stat().st_mtime for run_dir in run_dirs)
+    return not run.report_path.is_file() or run.report_path.stat().st_mtime < last_training
 
 
 def describe_training(run_dir: Path) -> dict[str, Any]:

@@ -12,19 +12,19 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
-from decentralized.experiments.cell_folders import locate_table, name_grid, place_cells
+from decentralized.experiments.cell_folders import locate_table, name_grid, place_cells, split_seeds
 from decentralized.experiments.cell_prunings import Prunings
 from decentralized.experiments.cells import Cell, list_cells
 from decentralized.experiments.experiment_plan import Plan, find_exit_code, run_plan
+from decentralized.experiments.job_array import serve_jobs
 from decentralized.experiments.reused_runs import reuse_runs
-from decentralized.experiments.several_values import GridConfig, take_flags
+from decentralized.experiments.several_values import GridConfig, has_job_flag, take_flags
 from decentralized.pruning.outputs.score_table import join_score_tables
 from decentralized.storage.folder_reader import RunFolder
 from decentralized.storage.pruning_sentences import UNSCORED
 from decentralized.storage.run_files import read_json
-from decentralized.training.runner import follow_first_seed
 from decentralized.training.storage.resolve import find_pruning_folder, resolve_command
-from decentralized.training.storage.run_folder import find_run_folder, lock_run_folder, name_run
+from decentralized.training.storage.run_folder import lock_run_folder
 from decentralized.utils.config.conditions import check_options, name_option, without_effect
 from decentralized.utils.config.idle_flags import check_given
 from decentralized.utils.config.parser import parse, read_flags
@@ -45,6 +45,8 @@ OTHER_JOBS = (
 
 def run_experiment(argv: Sequence[str]) -> int:
     """Run what is missing of an experiment, and print its table. Return the exit code: 2 where a cell failed."""
+    if has_job_flag(argv):
+        return serve_jobs(argv, "python main_pruned.py", PruningConfig, plan_experiment)
     plan = plan_experiment(argv)
     record_path, lines = run_prunings(plan, f"python main_pruned.py {join_words(argv)}")
     print("\n".join(lines))
@@ -164,20 +166,6 @@ def read_prunings(words: Sequence[str], shared: Mapping[str, Sequence[str]]) -> 
         if change not in changes:
             changes.append(change)
     return Prunings(changes, read_flags(PruningConfig, words, "").get("methods", ()))
-
-
-def split_seeds(setting: Cell, has_seed_folders: bool) -> list[Cell]:
-    """Return a cell for each seed of a setting."""
-    config = setting.config
-    if config.seeds == 1 and not has_seed_folders:
-        return [dataclasses.replace(setting, name=name_run(config), config=config)]
-    cells = []
-    first = RunFolder(find_run_folder(config)).locate_seed(config.seed)
-    for seed in range(config.seed, config.seed + config.seeds):
-        name = RunFolder(name_run(config)).locate_seed(seed).path.as_posix()
-        of_seed = follow_first_seed(dataclasses.replace(config, seed=seed, seeds=1, run_name=name), first)
-        cells.append(dataclasses.replace(setting, name=name, config=of_seed))
-    return cells
 
 
 def join_all_scores(folder: Path) -> Path:

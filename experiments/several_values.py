@@ -11,9 +11,11 @@ from typing import Any
 
 from decentralized.utils.args import Config
 from decentralized.utils.config.fields import flag, read_type_hints, where
-from decentralized.utils.config.parser import ALIASES
+from decentralized.utils.config.parser import ALIASES, read_flags
 from decentralized.utils.errors import UsageError
 from decentralized.utils.user_code import format_options
+
+GRID_FLAGS = ("cluster", "cluster_options", "list", "job")
 
 
 @dataclass(frozen=True)
@@ -30,14 +32,37 @@ class GridConfig(Config):
         "walltime and job_extra_directives", changes_results=False, metavar="FILE", marks="here",
     )
     list: bool = flag(
-        False, "grid", "print the command of each run instead of training", changes_results=False, marks="here"
+        False, "grid", "print a command for each run and seed instead of training, for a job array",
+        changes_results=False, marks="here",
+    )
+    job: int | None = flag(
+        None, "grid", "train only this line of --list, counted from 1, and write no table", changes_results=False,
+        marks="here",
     )
 
     def check(self) -> None:
         """Settings that do not go together."""
         super().check()
-        if where(self.cluster, self.cluster_options) == "recipes":
-            raise UsageError("--cluster recipes is not available for a grid: --list prints a command for each run.")
+        where(self.cluster, self.cluster_options)
+
+
+def read_job_flags(argv: Sequence[str]) -> dict[str, Any]:
+    """Return the values of ``--list`` and ``--job``, where they are switched on."""
+    if not any(word.partition("=")[0] in ("--list", "--job") for word in argv):
+        return {}
+    groups = [(word, *values) for word, values in group_values(argv) if word in ("--list", "--no-list", "--job")]
+    flags = read_flags(GridConfig, [word for group in groups for word in group], "")
+    return {name: value for name, value in flags.items() if value is not False}
+
+
+def has_job_flag(argv: Sequence[str]) -> bool:
+    """Return whether a command line lists the jobs of an experiment, or runs one of them."""
+    return not {"-h", "--help", "--help_all"} & set(argv) and bool(read_job_flags(argv))
+
+
+def is_experiment(argv: Sequence[str], kind: type) -> bool:
+    """Return whether a command line is for this folder, and not for a single run."""
+    return has_several_values(argv, kind) or has_job_flag(argv)
 
 
 def has_several_values(argv: Sequence[str], kind: type) -> bool:

@@ -62,7 +62,7 @@ Every command prints its flags with `--help` or `-h`. The commands `train`, `pru
 | 0 | The command succeeded. |
 | 1 | A check failed, such as the verification of a ledger. |
 | 2 | You must change a flag or a file. |
-| 75 | You must first run the command's [job files](../manual/distributing.md#job-files). |
+| 75 | You must first run the command's [job files](tools.md#job). |
 | 130 | You pressed Ctrl-C. |"""  # noqa: E501
 
 

@@ -9,7 +9,7 @@ from PIL import Image
 
 from decentralized import main
 from decentralized.data.recognition import recognize
-from decentralized.experiments.training_grid import command_of, plan_grid
+from decentralized.experiments.training_grid import plan_grid
 from decentralized.homogeneous.args import WalkConfig
 from decentralized.utils.args import Config
 from decentralized.utils.config.parser import parse
@@ -207,7 +207,7 @@ def test_the_defaults_are_those_of_what_is_there(tmp_path):
     assert parse(Config, [*own, "--config", str(tmp_path / "old.json")], "", varied=True).dataset_name == "air"
 
 
-def test_a_grid_looks_once_and_names_it(tmp_path, monkeypatch):
+def test_a_grid_looks_once(tmp_path, monkeypatch):
     fill(tmp_path, "mine/a.csv", content=SERIES)
     looked = []
     monkeypatch.setitem(RECOGNITION, "data", lambda *asked: looked.append(asked) or "timeseries")
@@ -215,4 +215,3 @@ def test_a_grid_looks_once_and_names_it(tmp_path, monkeypatch):
     with restore_settings():  # as in a command
         cells = plan_grid(words).cells
     assert len(looked) == 1 and {cell.config.dataset_name for cell in cells} == {"timeseries"}
-    assert all("--dataset_name timeseries" in command_of(cell) for cell in cells)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import shlex
 from pathlib import Path
 
 import pandas as pd
@@ -88,19 +87,6 @@ def test_an_interrupted_grid_goes_on(tmp_path, monkeypatch, capsys):
     made = first.stat().st_mtime_ns
     assert main(words) == 0 and first.stat().st_mtime_ns == made
     assert len(read_json(tmp_path / "grid" / "experiment.json")["runs"]) == 2
-
-
-@pytest.mark.slow
-def test_listed_commands_train_the_same(tmp_path, capsys):
-    words = [*WORDS, "--results_dir", str(tmp_path), "--run_name", "g", "--lr", "0.02", "0.1", "--no-plots", "--list"]
-    assert main(words) == 0
-    lines = capsys.readouterr().out.splitlines()
-    assert len(lines) == 2 and not list(tmp_path.iterdir())
-    for line in lines:
-        assert line.startswith("python main.py ")
-        assert train.main(shlex.split(line)[2:]) == 0
-    rates = [read_json(path)["config"]["lr"] for path in sorted(tmp_path.glob("g/*/stage1/config.json"))]
-    assert rates == [0.02, 0.1]
 
 
 @pytest.mark.parametrize(

@@ -1,7 +1,6 @@
 """The cells of a grid differ only in what is varied."""
 
 import csv
-import shlex
 
 import pandas as pd
 import pytest
@@ -9,11 +8,9 @@ import pytest
 from decentralized import main, main_pruned
 from decentralized.experiments.cells import list_cells
 from decentralized.experiments.several_values import GridConfig
-from decentralized.experiments.training_grid import command_of, plan_grid
+from decentralized.experiments.training_grid import plan_grid
 from decentralized.training.core.data_split import resolve_workers
-from decentralized.utils.args import Config
 from decentralized.utils.config.conditions import without_effect
-from decentralized.utils.config.parser import parse
 from decentralized.utils.errors import UsageError
 
 
@@ -63,11 +60,9 @@ def test_a_flag_that_every_cell_ignores_is_refused(line):
         list_configs(line)
 
 
-def test_the_listed_command_of_a_cell_trains_that_cell():
+def test_a_cell_goes_without_a_flag_that_it_ignores():
     cells = plan_grid("--model cnn_quick --protocol gossip fedavg --mode all".split()).cells
     assert [cell.config.mode for cell in cells] == ["all", "ring"]
-    for cell in cells:
-        assert parse(Config, shlex.split(command_of(cell))[2:], "") == cell.config.plain()
 
 
 @pytest.mark.slow

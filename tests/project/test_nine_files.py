@@ -70,6 +70,6 @@ def test_flags_keep_their_order():
 
 
 @pytest.mark.parametrize("words, is_pruning", [("--audit", True), ("--no-control", True), ("--train-ratio=1", True),
-                                               ("--stages 2 --no-plots", False)])  # fmt: skip
+                                               ("--stages 2 --no-plots --cluster local:2", False)])  # fmt: skip
 def test_main_hands_the_flags_of_pruning_on(words, is_pruning):
     assert has_pruning_flag(words.split()) == is_pruning

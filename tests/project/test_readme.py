@@ -14,7 +14,7 @@ from decentralized import main, main_pruned
 from decentralized.data import index as data_index, resize as data_resize
 from decentralized.experiments.cells import list_cells
 from decentralized.experiments.pruning_grid import WITHIN_CELL
-from decentralized.experiments.several_values import has_several_values, take_flags
+from decentralized.experiments.several_values import has_several_values, remove_flags, take_flags
 from decentralized.experiments.training_grid import plan_grid
 from decentralized.peers.__main__ import make_parser as make_peers_parser
 from decentralized.pruning.jobs.scoring_only import configure_command
@@ -34,8 +34,8 @@ COMMAND = re.compile(rf"python main(?:_pruned)?\.py{WORDS}")
 
 
 def in_one_line(typed: str) -> str:
-    """A command without the ends of its lines."""
-    return " ".join(typed.replace("\\", " ").split())
+    """A command without the ends of its lines, and without the file that takes its output."""
+    return " ".join(typed.partition(" > ")[0].replace("\\", " ").split())
 
 
 TYPED = sorted({in_one_line(found) for page in PAGES for found in COMMAND.findall(page.read_text())})
@@ -85,7 +85,7 @@ def test_every_command_is_understood_and_every_flag_counts(typed, place_ideas):
     with warnings.catch_warnings():
         warnings.simplefilter("error")
         if has_several_values(words, PruningConfig):
-            assert list_cells(take_flags(words, WITHIN_CELL)[0], PruningConfig)[1]
+            assert list_cells(take_flags(remove_flags(words, ["list"]), WITHIN_CELL)[0], PruningConfig)[1]
         elif program == "main_pruned.py":
             configure_command(read_flags(PruningConfig, words, ""))
         else:

@@ -131,6 +131,7 @@ CHECK_WITH = (
 UNAUDITED = When(lambda c: not c.audit, "--audit includes it")
 AUDITED = When(lambda c: c.audit, "it needs --audit")
 MASKS = When(lambda c: getattr(c, "audit", True) or c.smoothness, "it needs --audit or --smoothness")
+ELSEWHERE = When(MASKS.counts, "it needs --audit, --smoothness or a flag with several values")
 
 
 @flag_group("pruning", changes_results=False)
@@ -277,13 +278,14 @@ class AuditFlags:
         "compared individually (0: none)", check=NOT_NEGATIVE, when=AUDITED,
     )
     cluster: str | None = flag(
-        None, help="run the retrainings elsewhere: local:K (K processes on this machine), slurm:K (K jobs), "
-        "tcp://HOST:PORT or tls://HOST:PORT (a Dask scheduler), or recipes (job files for python -m training.job)",
-        metavar="ADDRESS", marks="here", when=MASKS,
+        None, help="where an experiment's runs, or the retrainings of --audit and --smoothness, are trained: local:K "
+        "(K processes on this machine), slurm:K (K jobs), or tcp://HOST:PORT or tls://HOST:PORT (a Dask scheduler). "
+        "For a job array, retrainings take recipes (files for python -m training.job), and an experiment takes --list",
+        metavar="ADDRESS", marks="here", when=ELSEWHERE,
     )
     cluster_options: str | None = flag(
         None, help="with --cluster slurm:K: YAML file with settings of the SLURM jobs, such as queue, memory, walltime "
-        "and job_extra_directives", metavar="FILE", marks="here", when=MASKS,
+        "and job_extra_directives", metavar="FILE", marks="here", when=ELSEWHERE,
     )
 
 

@@ -1,7 +1,9 @@
-"""Coalitions as jobs of a real SLURM of one node: the same bits as here, also where a job is killed in the middle."""
+"""Coalitions and a sweep as jobs of a real SLURM of one node: the same bits as here, also where a job is killed."""
 
 import json
 import os
+import re
+import shlex
 import subprocess
 import sys
 import tempfile
@@ -9,12 +11,15 @@ import threading
 import time
 from pathlib import Path
 
+import pandas as pd
 import pytest
 
+from decentralized import main_pruned
 from decentralized.utils.process.pending_results import AWAITS
 from decentralized.valuation.__main__ import main
 from tests import ROOT
 from tests.command import refused
+from tests.experiments.test_job_array import list_models, read_table
 from tests.extras.clusters.slurm_node import missing, run, slurm, wait_for
 
 pytestmark = pytest.mark.slurm
@@ -85,6 +90,33 @@ def test_recipes_as_an_array_that_is_cancelled_and_started_again(node, tmp_path,
     assert first.items() <= {path: path.read_bytes() for path in jobs.glob("*.result.json")}.items()
     assert main([*there, "--resume"]) == main([*flags, "--run_name", "here"]) == 0
     assert coalitions(tmp_path / "there") == coalitions(tmp_path / "here") and len(coalitions(tmp_path / "here")) == 3
+
+
+def test_the_job_array_of_the_manual_is_cancelled_and_submitted_again(node, tmp_path, monkeypatch):
+    """Its two lines as they are, but without the GPU and with fewer epochs."""
+    manual = (ROOT / "docs/manual/distributing.md").read_text()
+    listing, submitting = re.search(r"```bash\n(.*--list > jobs.txt)\n(sbatch .*)\n", manual).groups()
+    listing = listing.replace("--list", "--epochs 3 --threads 1 --list")
+    submitting = submitting.replace("--gres=gpu:1", "")
+    (tmp_path / "main_pruned.py").symlink_to(ROOT / "main_pruned.py")
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("PATH", f"{Path(sys.executable).parent}:{os.environ['PATH']}")
+
+    subprocess.run(f"{listing} && {submitting}", shell=True, check=True)
+    wait_for(lambda: list(tmp_path.glob("results/*/*/*/stage2_*/model.safetensors")), 300)
+    run("scancel", *run("squeue", "-h", "-o", "%F").split())
+    wait_for(lambda: not run("squeue", "-h").split())
+    trained_first = len(list_models(tmp_path))
+    subprocess.run(submitting, shell=True, check=True)
+    wait_for(lambda: not run("squeue", "-h").split(), 900)
+    models = list_models(tmp_path)
+    assert 0 < trained_first < len(models) == 54
+
+    words = shlex.split(listing.partition(" --list")[0])[2:]
+    assert main_pruned.main(words) == 0 and list_models(tmp_path) == models
+    assert main_pruned.main([*words, "--no-plots", "--results_dir", "whole"]) == 0
+    [by_jobs], [whole] = tmp_path.glob("results/*"), tmp_path.glob("whole/*")
+    pd.testing.assert_frame_equal(read_table(by_jobs), read_table(whole))
 
 
 @pytest.mark.parametrize("text,words", [("queue: [", "YAML"), ("- a\n", "NAME: VALUE"), ("colour: red\n", "colour")])

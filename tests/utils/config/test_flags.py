@@ -55,7 +55,7 @@ def test_a_grid_by_flags_with_dashes(capsys, tmp_path):
     words = ["--batch-size", "8", "16", "--class-weights", "balanced", "--results-dir", str(tmp_path), "--list"]
     assert grid.main(words) == 0
     lines = capsys.readouterr().out.splitlines()
-    assert len(lines) == 2 and "--run_name batch_size-8" in lines[0].replace("'", "")
+    assert len(lines) == 2 and "--batch_size 8 16 --class_weights balanced" in lines[0]
 
 
 def test_flags_of_small_commands(tmp_path, capsys):
