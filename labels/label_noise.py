@@ -20,7 +20,7 @@ from scipy.special import expit, gammaln, polygamma, softmax
 
 from decentralized.data.tasks.multilabel import UNKNOWN
 from decentralized.labels.calibration import Calibration, QuickCalibration
-from decentralized.labels.memorization import remove_memorization
+from decentralized.labels.memorization import remove_memorization, select_early_states
 from decentralized.labels.misfiled_batches import Batch, find_batches
 from decentralized.utils.random import numpy_rng
 
@@ -326,6 +326,7 @@ def judge_classes(
     kind = QuickCalibration if C > MANY_CLASSES else Calibration
     is_label_mC = labels_m[:, None] == np.arange(C)
     centred_SmC = outputs_SmC - outputs_SmC.mean(2, keepdims=True)
+    centred_SmC = select_early_states(centred_SmC, is_label_mC, is_trained_m)
     predict = partial(softmax, axis=1)
     if others is not None and others.vouch_for(centred_SmC.mean(0), labels_m):
         elsewhere_C = others.recognition_C

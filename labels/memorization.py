@@ -4,17 +4,39 @@ A step on a sample moves the outputs for this sample along its residual: towards
 held-out samples also move along their residuals, as far as the model improves. So the change of the outputs between two
 states is regressed on the residual, and the slope that training samples have beyond held-out ones is memorization.
 
-Legend: S states, m samples, C outputs, K terms of the regression.
+That is right only to first order. What remains of a large shift lets the calibration read a sample's label from its
+outputs, and then no label looks wrong. So of a classifier that has memorized, only the early states judge.
+
+Legend: S states, m samples, v of them held out, C outputs, K terms of the regression.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from functools import partial
+from itertools import pairwise
 
 import numpy as np
+from scipy.special import entr, log_softmax, softmax
 
 SIGNIFICANT = 2.0  # standard errors, below which a slope counts as none
 GAIN = 1.5  # the slope understates memorization: with 1, long trainings hide up to a third of the wrong labels
+MEMORIZED = 0.5  # the sum of the slopes, in logits; short trainings reach 0.2, and 0.7 hides most wrong labels
+LEARNED = 0.9  # share of the held-out loss's whole fall, after which further states add little
+
+
+def select_early_states(outputs_SmC: np.ndarray, is_label_mC: np.ndarray, is_trained_m: np.ndarray) -> np.ndarray:
+    """Return the logits of the states that can judge classes. If the training has memorized, they end with the first
+    state that predicts the held-out samples nearly as well as any."""
+    predict = partial(softmax, axis=1)
+    steps = measure_steps(outputs_SmC, is_label_mC, is_trained_m, predict, SIGNIFICANT)
+    if sum(slope for slope, _ in steps) < MEMORIZED:
+        return outputs_SmC
+    is_label_vC = is_label_mC[~is_trained_m]
+    losses_S = -log_softmax(outputs_SmC[:, ~is_trained_m], axis=2)[:, is_label_vC].mean(1)
+    fall = max(0.0, entr(is_label_vC.mean(0)).sum() - losses_S.min())  # from a guess by the classes' shares
+    last = np.argmax(losses_S <= losses_S.min() + (1 - LEARNED) * fall)
+    return outputs_SmC[: last + 1]
 
 
 def remove_memorization(
@@ -27,16 +49,26 @@ def remove_memorization(
     """Return the outputs as they would be if their sample were held out, to first order. ``predict`` turns outputs into
     what is compared with the targets, such as probabilities. ``significant``: see SIGNIFICANT."""
     corrected_SmC, memorized_mC = outputs_SmC.copy(), np.zeros_like(outputs_SmC[0])
-    for s in range(1, len(outputs_SmC)):
-        before_mC = outputs_SmC[s - 1]
+    for s, (slope, own_mC) in enumerate(measure_steps(outputs_SmC, targets_mC, is_trained_m, predict, significant), 1):
+        memorized_mC += GAIN * slope * own_mC
+        corrected_SmC[s] -= memorized_mC
+    return corrected_SmC
+
+
+def measure_steps(
+    outputs_SmC: np.ndarray,
+    targets_mC: np.ndarray,
+    is_trained_m: np.ndarray,
+    predict: Callable[[np.ndarray], np.ndarray],
+    significant: float,
+) -> Iterator[tuple[float, np.ndarray]]:
+    """Yield the slope of memorization from each state to the next, and the residuals [m, C] of training samples."""
+    for before_mC, after_mC in pairwise(outputs_SmC):
         predicted_mC = predict(before_mC)
         residuals_mC = (targets_mC - predicted_mC).astype(before_mC.dtype)
         own_mC = residuals_mC * is_trained_m[:, None]
         terms_KmC = [before_mC, predicted_mC, residuals_mC, own_mC]
-        slope = fit_last_slope(terms_KmC, outputs_SmC[s] - before_mC, significant)
-        memorized_mC += GAIN * slope * own_mC
-        corrected_SmC[s] -= memorized_mC
-    return corrected_SmC
+        yield fit_last_slope(terms_KmC, after_mC - before_mC, significant), own_mC
 
 
 def fit_last_slope(terms_KmC: list[np.ndarray], change_mC: np.ndarray, significant: float = SIGNIFICANT) -> float:

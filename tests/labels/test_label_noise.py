@@ -10,7 +10,7 @@ from scipy.special import softmax
 from decentralized.labels import calibration, label_noise
 from decentralized.labels.calibration import Calibration
 from decentralized.labels.label_noise import Noise, judge_classes, judge_findings
-from decentralized.labels.memorization import GAIN, remove_memorization
+from decentralized.labels.memorization import GAIN, remove_memorization, select_early_states
 from decentralized.labels.value_outliers import judge_values
 from decentralized.utils.statistics import auroc
 
@@ -122,6 +122,21 @@ def test_memorization_is_what_training_samples_gain_beyond_held_out_ones():
         states = np.stack([outputs[0], learned_mC + own_mC])
         corrected = remove_memorization(states, targets_mC, is_trained_m, lambda logits: softmax(logits, 1))
         assert np.abs(corrected[1] - (states[1] - GAIN * own_mC)).max() < 0.01
+
+
+def test_wrong_labels_are_found_after_a_training_that_has_memorized_them():
+    generator, outputs, true_m = draw_outputs(9, m=900)
+    is_trained_m = np.arange(900) < 700
+    is_wrong_m = is_trained_m & (generator.random(900) < 0.15)
+    labels_m = np.where(is_wrong_m, (true_m + generator.integers(1, 6, 900)) % 6, true_m)
+    is_label_mC = labels_m[:, None] == np.arange(6)
+    states = np.array([0.1, 2, 2.5, 3])[:, None, None] * outputs
+    assert len(select_early_states(states, is_label_mC, is_trained_m)) == 4
+
+    states[2:] += np.array([8, 20])[:, None, None] * (is_label_mC & is_trained_m[:, None])
+    assert len(select_early_states(states, is_label_mC, is_trained_m)) == 2
+    found = judge_classes(states, labels_m, is_trained_m, 1 - is_trained_m)
+    assert found.is_wrong_m[is_wrong_m].mean() > 0.8 and found.is_wrong_m[~is_wrong_m].mean() < 0.02
 
 
 @pytest.mark.slow
