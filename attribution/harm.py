@@ -9,14 +9,18 @@ are measured in docs/measurements/pruning-results.md.
 Otherwise a lenient threshold finds more of the wrong labels. It also catches many right samples that the model fits
 well, so their tiny influences are ignored.
 
+A model that has memorized its data is too sure of the validation samples. Whatever makes it surer then raises their
+loss, and a fifth of the right labels would seem to harm. So their outputs are divided by a fitted temperature.
+
 Legend: m training samples, b of them, v validation samples, G folds, g of them, R draws of signs, F features,
-A = F + 1 with a bias, C classes.
+A = F + 1 with a bias, C classes, T temperatures.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterable
 from dataclasses import dataclass
+from functools import partial
 from itertools import islice
 from typing import NamedTuple
 
@@ -41,6 +45,7 @@ CHANCE = 0.01  # the share of the draws that may reach the true count
 NEGLIGIBLE = 0.5  # of the mean absolute influence
 # A larger validation set counts as this many samples. It would prove mere overfitting, which no removal mends.
 MOST_EVIDENCE = 500
+TEMPERATURES_T = np.append(1, np.geomspace(1.5, 16, 30))  # a slight overconfidence raises no false alarm, and stays
 BLOCK = 2048
 COLUMNS = 200  # of a product with all features; with fewer, reading the features takes most of its time
 ADVISED, NEARLY_ENOUGH = 150, 140  # validation samples; 143 have found a confusion of classes in nearly all draws
@@ -91,6 +96,10 @@ class Team:
         if v <= self.most_folds:
             return Folds(v, v, torch.arange(v))
         return Folds(self.most_folds, v, draw_folds(v, self.most_folds, self.seed))
+
+    def choose_temperature(self, losses_T: np.ndarray) -> float:
+        """Return the temperature with the lowest loss of all owners' validation samples, given that of the own ones."""
+        return float(TEMPERATURES_T[losses_T.argmin()])
 
     def add_gradients(self, gradients: Iterable[Tensor]) -> Iterable[Tensor]:
         """Return all owners' gradient [C, A] of each fold."""
@@ -162,7 +171,8 @@ def find_harmful_samples(
 
     # The gradient of each fold, and each sample's influence on it.
     folds = team.deal_folds(len(labels_v))
-    residuals_vC = compute_residuals(layer_CA, inputs_vA, labels_v, weights_C)
+    temperature = team.choose_temperature(measure_losses(inputs_vA @ layer_CA.T, labels_v, weights_C))
+    residuals_vC = compute_residuals(layer_CA / temperature, inputs_vA, labels_v, weights_C)
     members = (folds.own_v.to(layer_CA.device) == fold for fold in range(folds.G))
     gradients = team.add_gradients(residuals_vC[is_in_v].T @ inputs_vA[is_in_v] for is_in_v in members)
     curvature = curvature or team.fit_curvature(layer_CA, inputs_mA, weights_C[labels_m])
@@ -242,6 +252,12 @@ def compute_residuals(layer_CA: Tensor, inputs_bA: Tensor, labels_b: Tensor, wei
     """Return the derivatives [b, C] of the weighted cross-entropy by the outputs."""
     residuals_bC = (inputs_bA @ layer_CA.T).softmax(1) - nn.functional.one_hot(labels_b, len(layer_CA))
     return residuals_bC * weights_C[labels_b, None]
+
+
+def measure_losses(outputs_vC: Tensor, labels_v: Tensor, weights_C: Tensor) -> np.ndarray:
+    """Return the sum [T] of the weighted cross-entropy at each temperature."""
+    measure = partial(nn.functional.cross_entropy, target=labels_v, weight=weights_C, reduction="sum")
+    return torch.stack([measure(outputs_vC / temperature) for temperature in TEMPERATURES_T]).cpu().numpy()
 
 
 def measure_fold_influences(

@@ -35,7 +35,7 @@ FIRST_CONTINUED = 17
 FIRST_WITH_REMEDIES = 19
 FIRST_ALIKE = 18  # from this format on, --amp and the sums of prunings are as in this version
 FIRST_WITH_OWN_STATISTICS = 20  # it also added two exchanges, and changed the defaults that recall_defaults lists
-FIRST_WITH_LEARNING = 21  # from this format on, triage reads the learning record of large data
+FIRST_WITH_LEARNING = 21  # from this format on, triage reads the learning record, and its test has a temperature
 LAST_WITH_RULES = 18  # up to this format, the reading of tables and texts named the format
 WARNING = "warning: "
 CHANGED_DEFAULTS = (
@@ -148,6 +148,11 @@ def list_simulation_notes(team_format: int) -> list[str]:
     if team_format >= FIRST_ALIKE:
         return []
     return [f"the team file is of format {team_format}: this version trains in its own way, so results may differ"]
+
+
+def sums_tempered_losses(team_format: int) -> bool:
+    """Return whether a team's test of harm fits a temperature, which takes one more sum."""
+    return team_format >= FIRST_WITH_LEARNING
 
 
 def list_share_notes(team_format: int, is_large: bool) -> list[str]:

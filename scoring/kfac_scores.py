@@ -1,24 +1,24 @@
 """The method ``kfac``: attribution/kfac.py on the averaged models and the samples of a run.
 
-Legend: n samples of the data set, Q queries, G folds, B batch, C outputs, D floats a row.
+Legend: n samples of the data set, Q queries, G folds, v validation samples, B batch, C outputs, R models,
+D floats a row, T temperatures.
 """
 
 from __future__ import annotations
 
 import copy
 from collections.abc import Sequence
-from functools import partial
 
 import torch
 from scipy.sparse.csgraph import breadth_first_order
 from torch import Tensor
 from torch.nn import functional as F
 
-from decentralized.attribution import kfac
+from decentralized.attribution import harm, kfac
 from decentralized.attribution.kfac import Batches, Loss, Resources
 from decentralized.attribution.method import Limits, Memory, Method, Options
 from decentralized.data.core.batches import Samples
-from decentralized.scoring.averaged_models import read_models, space_rounds
+from decentralized.scoring.averaged_models import find_final_model, read_models, space_rounds
 from decentralized.scoring.recorded_run import RecordedRun
 from decentralized.scoring.shard_weights import are_workers_alike
 from decentralized.training.core.free_memory import limit_to_device
@@ -27,6 +27,7 @@ from decentralized.training.protocols import load_protocol
 from decentralized.utils.process.devices import send
 from decentralized.utils.process.progress import Progress, ignored
 from decentralized.utils.random import derive_seed
+from decentralized.workers.evaluation import compute_outputs
 
 
 def score_validation(run: RecordedRun, options: Options, progress: Progress) -> Tensor:
@@ -39,7 +40,9 @@ def score_folds(
 ) -> tuple[Tensor, Tensor]:
     """Return these scores, and the influences [G, n] on the cross-entropy of each fold."""
     job = run.job
-    sets = [batch_samples(run.objective_samples, run.val_ids), *batch_folds(job.samples, folds)]
+    sets = [batch_samples(run.objective_samples, run.val_ids)]
+    if folds:
+        sets += batch_folds(job, find_final_model(run, options.target), folds)
     scores_Qn = sum_over_models(run, options, batch_training(job), sets, progress)
     return scores_Qn[0] / len(run.val_ids), scores_Qn[1:]
 
@@ -130,9 +133,20 @@ def batch_training(job: Job, loss: Loss | None = None) -> Batches:
     return Batches(job.train_ids, read_with_ids, compute_losses)
 
 
-def batch_folds(samples: Samples, folds: Sequence[Tensor]) -> list[Batches]:
-    """Return each fold with its cross-entropy, which the test of harm measures under any training loss."""
-    loss = weigh_classes(samples, partial(F.cross_entropy, reduction="none"))
+def batch_folds(job: Job, final_RD: Tensor, folds: Sequence[Tensor]) -> list[Batches]:
+    """Return each fold with what the test of harm measures under any training loss: its cross-entropy, at the
+    temperature of these final models."""
+    samples, device = job.samples, job.samples.targets_n.device
+    ids_v = torch.cat(list(folds))
+    outputs_vC = compute_outputs(job.engine, final_RD, samples, ids_v).to(device).double().mean(0)
+    weights_C = samples.task.weights(torch.arange(outputs_vC.shape[1], device=device)).double()
+    losses_T = harm.measure_losses(outputs_vC, samples.targets_n[send(ids_v, device)], weights_C)
+    temperature = harm.Team().choose_temperature(losses_T)
+
+    def compute_losses(outputs_BC: Tensor, labels_B: Tensor) -> Tensor:
+        return F.cross_entropy(outputs_BC / temperature, labels_B, reduction="none")
+
+    loss = weigh_classes(samples, compute_losses)
     return [batch_samples(samples, ids)._replace(loss=loss) for ids in folds]
 
 

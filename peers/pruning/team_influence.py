@@ -19,6 +19,7 @@ from decentralized.peers.exchange.pools import LinkedPool, TeamRefusal
 from decentralized.peers.learning.team_job import TeamJob
 from decentralized.peers.learning.team_scores import choose_scale
 from decentralized.peers.pruning.validation_folds import Validation, deal_own_samples
+from decentralized.peers.upgrade import sums_tempered_losses
 from decentralized.pruning.rules.influential import measure_sizes
 from decentralized.scoring.recorded_run import RecordedRun
 from decentralized.scoring.shard_weights import weigh_shards
@@ -113,6 +114,12 @@ class TeamInfluence(harm.Team):
         """Return the folds of the run, which hide enough samples."""
         own_v = deal_own_samples(self.validation, self.pool.post.me, self.seed or 0)
         return harm.Folds(self.validation.folds, sum(self.validation.sizes_N), torch.from_numpy(own_v))
+
+    def choose_temperature(self, losses_T: np.ndarray) -> float:
+        """Return the temperature that suits all owners' validation samples."""
+        if not sums_tempered_losses(self.pool.team_format):
+            return 1.0
+        return super().choose_temperature(self.pool.add([losses_T]))
 
     def add_gradients(self, gradients: Iterable[Tensor]) -> list[Tensor]:
         """Return all owners' gradient [C, A] of each fold."""

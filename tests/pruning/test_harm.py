@@ -58,6 +58,17 @@ def test_the_arrays_of_scikit_learn_show_a_confusion_and_clean_labels_show_none(
     assert not examine(true[:800]).is_found
 
 
+def test_the_overconfidence_of_a_model_that_has_memorized_is_no_harm(monkeypatch):
+    generator = np.random.default_rng(0)
+    labels = np.arange(600) % 4
+    X = generator.normal(size=(600, 100)) + np.eye(100)[labels]
+    model = LogisticRegression(C=10).fit(X[:200], labels[:200])
+    arrays = np.column_stack([model.coef_, model.intercept_]), X[:200], labels[:200], X[200:], labels[200:]
+    assert not find_harmful_samples(*arrays).is_found
+    monkeypatch.setattr(harm, "TEMPERATURES_T", np.ones(1))
+    assert find_harmful_samples(*arrays).is_found
+
+
 @pytest.mark.parametrize("change, reason", [
     ({"layer_CA": np.ones(3)}, "shape"), ({"layer_CA": np.ones((3, 5))}, "do not fit"),
     ({"labels_m": np.zeros(8, int)}, "shape"), ({"val_labels_v": np.full(9, 3)}, "from 0 to 2"),

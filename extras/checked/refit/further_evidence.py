@@ -95,7 +95,7 @@ def measure_influences(run: CheckedRun) -> np.ndarray:
 
     def compute_influences() -> Tensor:
         train = batch_training(job)
-        folds = batch_folds(job.samples, draw_harm_folds(job.val_ids, job.config.seed))
+        folds = batch_folds(job, models_RD, draw_harm_folds(job.val_ids, job.config.seed))
         weights = weigh_samples(job, run.shards)
         total = len(models_RD) * kfac.count_ticks(len(job.train_ids))
         with bar(total, "testing for harm with kfac", "step", job.config.quiet) as ticks:
