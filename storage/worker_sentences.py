@@ -47,7 +47,7 @@ def describe_worker_verdict(record: Mapping[str, Any]) -> str:
             findings.append(describe_dispute(dispute, names))
             shown.update(dispute["owners"])
     if unclean := [names[k] for k in list_advised(record, "clean")]:
-        findings.append(f"far more labels are suspect at {spell_workers(unclean)} than elsewhere")
+        findings.append(f"many labels are suspect at {spell_workers(unclean)}")
     return "; ".join(findings) or describe_harmful([], record["obstacle"])
 
 

@@ -11,7 +11,13 @@ from collections.abc import Sequence
 import numpy as np
 import pandas as pd
 
-from decentralized.attribution.worker_advice import COLUMNS, Profiles, name_main_classes, tabulate_workers
+from decentralized.attribution.worker_advice import (
+    COLUMNS,
+    Profiles,
+    name_main_classes,
+    name_sole_class,
+    tabulate_workers,
+)
 from decentralized.attribution.worker_harm import find_judged_classes
 from decentralized.labels.sample_record import SampleRecord
 from decentralized.peers.exchange.pools import LinkedPool
@@ -35,24 +41,29 @@ def publish_harmful_owners(
         return [publish_obstacle(pool.names, "the validation samples are too few", run)]
     if pool.count([[int(is_picked)]])[0]:
         return [publish_obstacle(pool.names, "some owner's trusted samples seem picked by hand", run)]
-    verdict = influence.judge_owners(job.whole_N.tolist(), find_tested(job, influence))
+    judging_C, all_C = count_judges(job, influence)
+    is_tested_m = find_judged_classes(judging_C, all_C)[job.dataset.targets_n[job.train_ids].numpy()]
+    verdict = influence.judge_owners(job.whole_N.tolist(), is_tested_m)
     if not verdict.is_possible(job.objective):
         return [publish_obstacle(pool.names, f"{IMPOSSIBLE}; {ONLY_DATA}", run)]
     harmful = [pool.names[k] for k in np.flatnonzero(verdict.is_harmful_N)]
-    table = tabulate_workers(read_own_profile(job, pool, check), verdict)
+    sole_class = name_sole_class(judging_C, all_C, job.dataset.task.names)
+    table = tabulate_workers(read_own_profile(job, pool, check, sole_class), verdict)
     table.loc[table.index != pool.post.me, ["advice", "reason"]] = ""  # which depend on each owner's own label check
     path = write_sparing_edits(run.worker_table_path, encode_frame(table))
     return [f"{describe_harmful(harmful, noun='owner')}: {path.name}"]
 
 
-def read_own_profile(job: TeamJob, pool: LinkedPool, check: SampleRecord | None) -> Profiles:
+def read_own_profile(job: TeamJob, pool: LinkedPool, check: SampleRecord | None, sole_class: str) -> Profiles:
     """Return the sizes of all owners, and the suspect labels and classes of this one. Nothing is exchanged."""
     names, me = job.dataset.task.names, pool.post.me
     suspects_N, main_classes = np.full(len(pool.names), np.nan), [""] * len(pool.names)
     if check and check.has_check:
         suspects_N[me] = check.is_wrong_n.sum()
     main_classes[me] = name_main_classes(job.dataset.targets_n[job.train_ids].bincount().numpy(), None, names)
-    return Profiles(pool.names, job.whole_N.numpy(), suspects_N, main_classes, names, np.full_like(suspects_N, np.nan))
+    sole_classes = [sole_class if k == me else "" for k in range(len(pool.names))]
+    excess_N = np.full_like(suspects_N, np.nan)
+    return Profiles(pool.names, job.whole_N.numpy(), suspects_N, main_classes, names, excess_N, sole_classes)
 
 
 def publish_obstacle(names: Sequence[str], obstacle: str, run: RunFolder) -> str:
@@ -61,10 +72,8 @@ def publish_obstacle(names: Sequence[str], obstacle: str, run: RunFolder) -> str
     return describe_harmful([], obstacle, noun="owner")
 
 
-def find_tested(job: TeamJob, influence: TeamInfluence) -> np.ndarray:
-    """Return which samples [m] have a class that the validation samples can judge."""
-    labels_n = job.dataset.targets_n
-    own_C = labels_n[job.val_ids][: influence.v].bincount(minlength=job.dataset.task.num_outputs)
+def count_judges(job: TeamJob, influence: TeamInfluence) -> tuple[np.ndarray, np.ndarray]:
+    """Return how many validation samples of each class [C] judge this owner, and how many the team has."""
+    own_C = job.dataset.targets_n[job.val_ids][: influence.v].bincount(minlength=job.dataset.task.num_outputs)
     all_C = influence.pool.count([own_C.numpy()])
-    judging_C = all_C if influence.validation.is_checked else all_C - own_C.numpy()
-    return find_judged_classes(judging_C, all_C)[labels_n[job.train_ids].numpy()]
+    return all_C if influence.validation.is_checked else all_C - own_C.numpy(), all_C

@@ -12,7 +12,13 @@ from typing import Any
 
 import numpy as np
 
-from decentralized.attribution.worker_advice import Profiles, count_excess, name_main_classes, tabulate_workers
+from decentralized.attribution.worker_advice import (
+    Profiles,
+    count_excess,
+    name_main_classes,
+    name_sole_class,
+    tabulate_workers,
+)
 from decentralized.attribution.worker_harm import WorkerVerdict
 from decentralized.labels.record_store import read_record
 from decentralized.pruning.choosing.stored_harm import has_fair_validation
@@ -61,7 +67,11 @@ def read_profiles(stage1: Stage1) -> Profiles:
     suspects_NC = np.array([np.bincount(class_n[shard], is_wrong_n[shard], len(names) or 1) for shard in shards])
     main_classes = [name_main_classes(counts_C, counts_NC.sum(0), names) if names else "" for counts_C in counts_NC]
     excess_N = count_excess(counts_NC, suspects_NC)
-    return Profiles(list_worker_names(stage1), counts_NC.sum(1), suspects_NC.sum(1), main_classes, names, excess_N)
+    sound_NC = counts_NC - np.nan_to_num(suspects_NC)
+    total_C = sound_NC.sum(0)
+    sole_classes = [name_sole_class(total_C - sound_C, total_C, names) for sound_C in sound_NC]
+    workers = list_worker_names(stage1)
+    return Profiles(workers, counts_NC.sum(1), suspects_NC.sum(1), main_classes, names, excess_N, sole_classes)
 
 
 def write_worker_table(stage1: Stage1) -> None:

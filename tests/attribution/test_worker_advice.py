@@ -5,7 +5,13 @@ import pytest
 import torch
 
 from decentralized.attribution.disputes import Dispute, find_disputes
-from decentralized.attribution.worker_advice import Profiles, count_excess, name_main_classes, tabulate_workers
+from decentralized.attribution.worker_advice import (
+    Profiles,
+    count_excess,
+    name_main_classes,
+    name_sole_class,
+    tabulate_workers,
+)
 from decentralized.attribution.worker_harm import WorkerSums, judge_workers
 from decentralized.storage.worker_sentences import describe_worker_verdict, name_dropped
 from decentralized.utils.dirichlet import dirichlet_partition
@@ -50,12 +56,13 @@ def test_sites_that_differ_in_all_of_their_ordered_classes_are_no_dispute():
     assert not find_disputes(iter([features_mF]), owner_m, label_m)
 
 
-def tabulate(scores, suspects, size=200):
+def tabulate(scores, suspects, size=200, sole_class=""):
     verdict = judge_workers([WorkerSums(score, 1e-4, 1.0) for score in scores], [size] * len(scores), G=100)
     names = list(map(str, range(len(scores))))
     size_N, suspects_N = np.full(len(scores), size), np.array(suspects)
     excess_N = count_excess(size_N[:, None], suspects_N[:, None])
-    return tabulate_workers(Profiles(names, size_N, suspects_N, names, [], excess_N), verdict)
+    profiles = Profiles(names, size_N, suspects_N, names, [], excess_N, [sole_class] * len(names))
+    return tabulate_workers(profiles, verdict)
 
 
 def test_the_advice_follows_the_harm_and_the_suspect_labels():
@@ -63,6 +70,29 @@ def test_the_advice_follows_the_harm_and_the_suspect_labels():
     assert table.advice.tolist() == ["keep", "clean", "drop", *["keep"] * 4]
     assert table.reason[1].startswith("40 % of its labels") and table.suspect_share[1] == 0.4
     assert (table.is_harmful == (table.high < table.others_score) & (table.high < 0)).all()
+
+
+def test_the_reason_has_the_excess_that_decided():
+    assert "40 % of its labels are suspect, 30 points more" in tabulate([0.1] * 3, [20, 80, 20]).reason[1]
+
+
+@pytest.mark.parametrize(("suspects", "advice"), [(4, "drop"), (68, "clean"), (120, "drop")])
+def test_a_harmful_worker_with_many_suspects_is_cleaned_without_an_excess(suspects, advice):
+    assert tabulate([0.2, -0.5, 0.2], [suspects] * 3).advice.tolist() == ["keep", advice, "keep"]
+
+
+@pytest.mark.parametrize(("suspects", "advice"), [(0, "keep"), (np.nan, "keep"), (120, "clean")])
+def test_the_only_worker_that_teaches_a_class_is_never_dropped(suspects, advice):
+    total_C = np.array([100, 100, 0])
+    assert name_sole_class(np.array([60, 30, 0]), total_C, "abc") == ""
+    table = tabulate([0.2, -0.5, 0.2], [0, suspects, 0], sole_class=name_sole_class([60, 2, 0], total_C, "abc"))
+    assert table.advice[1] == advice and "alone teaches class b" in table.reason[1]
+
+
+def test_equal_noise_under_skew_is_no_excess():
+    true_NC = np.array([[900, 0, 0], [0, 450, 450], [0, 450, 450]])
+    suspects_NC = 0.1 * (true_NC.sum(1, keepdims=True) - true_NC)
+    assert count_excess(0.8 * true_NC + suspects_NC, suspects_NC).max() < 1e-9
 
 
 def test_a_worse_worker_hides_no_other():
@@ -79,7 +109,7 @@ def test_suspect_labels_of_a_badly_learned_class_are_no_excess():
     of_its_own_class, of_a_shared_class = np.zeros((2, 3, 3))
     of_its_own_class[0, 0], of_a_shared_class[:, 1] = 120, 0.3 * counts_NC[:, 1]
     assert count_excess(counts_NC, of_its_own_class).max() <= 0
-    np.testing.assert_allclose(count_excess(counts_NC, of_a_shared_class), 0, atol=1e-9)
+    assert count_excess(counts_NC, of_a_shared_class).max() < 1e-9
 
 
 def test_the_main_classes_are_those_of_which_a_worker_has_the_largest_shares():

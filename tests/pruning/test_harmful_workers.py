@@ -12,8 +12,11 @@ from sklearn.datasets import load_digits
 
 import decentralized as dl
 from decentralized import main_pruned
+from decentralized.attribution.worker_advice import tabulate_workers
 from decentralized.attribution.worker_harm import WorkerSums, find_judged_classes, judge_workers, sum_influences
+from decentralized.labels.record_store import load_record
 from decentralized.pruning.jobs.dropped_workers import find_named_workers, find_worker, plan_without
+from decentralized.pruning.outputs.worker_table import read_profiles
 from decentralized.scoring import worker_scores
 from decentralized.scoring.stage1 import open_stage1
 from decentralized.storage.run_files import read_partition
@@ -103,6 +106,13 @@ def test_a_tiny_run_names_its_flipped_worker_by_the_sums_of_if(flipped, monkeypa
     verdict, scores_n = worker_scores.judge_run(flipped), flipped.scores("if")[0]
     assert verdict.is_harmful_N.tolist() == [False, False, True, False]
     np.testing.assert_allclose(verdict.score_N, [scores_n[shard].sum() for shard in flipped.job.shards])
+
+
+def test_the_advice_of_a_tiny_run_follows_its_label_check(flipped):
+    is_wrong_n = load_record(flipped, is_pruning=True).is_wrong_n
+    table = tabulate_workers(read_profiles(flipped), worker_scores.judge_run(flipped))
+    np.testing.assert_allclose(table.suspect_share, [is_wrong_n[shard].mean() for shard in flipped.job.shards])
+    assert table.advice.tolist() == ["keep", "keep", "drop", "keep"]
 
 
 def test_impossible_scores_give_no_verdict(flipped, monkeypatch):
