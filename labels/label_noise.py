@@ -20,7 +20,7 @@ from scipy.special import expit, gammaln, polygamma, softmax
 
 from decentralized.data.tasks.multilabel import UNKNOWN
 from decentralized.labels.calibration import Calibration, QuickCalibration
-from decentralized.labels.memorization import remove_memorization, select_early_states
+from decentralized.labels.memorization import SIGNIFICANT, has_memorized, remove_memorization, select_early_states
 from decentralized.labels.misfiled_batches import Batch, find_batches
 from decentralized.utils.random import numpy_rng
 
@@ -326,7 +326,10 @@ def judge_classes(
     kind = QuickCalibration if C > MANY_CLASSES else Calibration
     is_label_mC = labels_m[:, None] == np.arange(C)
     centred_SmC = outputs_SmC - outputs_SmC.mean(2, keepdims=True)
-    centred_SmC = select_early_states(centred_SmC, is_label_mC, is_trained_m)
+    significant = SIGNIFICANT
+    if has_memorized(centred_SmC, is_label_mC, is_trained_m):
+        centred_SmC = select_early_states(centred_SmC, is_label_mC, is_trained_m)
+        significant = 0.0  # the late states have proven it, so all that the early ones suggest is removed
     predict = partial(softmax, axis=1)
     if others is not None and others.vouch_for(centred_SmC.mean(0), labels_m):
         elsewhere_C = others.recognition_C
@@ -335,7 +338,7 @@ def judge_classes(
         calibration = kind.of_trusted_outputs(centred_SmC)
     else:
         elsewhere_C = None
-        centred_SmC = remove_memorization(centred_SmC, is_label_mC, is_trained_m, predict)
+        centred_SmC = remove_memorization(centred_SmC, is_label_mC, is_trained_m, predict, significant)
         calibration = kind.of_outputs(centred_SmC, rows_mF)
     pair_evidence = PAIR_EVIDENCE if has_batches else 1.0
     if scene_m is None:

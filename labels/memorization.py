@@ -25,13 +25,14 @@ MEMORIZED = 0.5  # the sum of the slopes, in logits; short trainings reach 0.2, 
 LEARNED = 0.9  # share of the held-out loss's whole fall, after which further states add little
 
 
+def has_memorized(outputs_SmC: np.ndarray, is_label_mC: np.ndarray, is_trained_m: np.ndarray) -> bool:
+    """Return whether a classifier has learned so much of its own labels that its late states cannot judge them."""
+    steps = measure_steps(outputs_SmC, is_label_mC, is_trained_m, partial(softmax, axis=1), SIGNIFICANT)
+    return sum(slope for slope, _ in steps) >= MEMORIZED
+
+
 def select_early_states(outputs_SmC: np.ndarray, is_label_mC: np.ndarray, is_trained_m: np.ndarray) -> np.ndarray:
-    """Return the logits of the states that can judge classes. If the training has memorized, they end with the first
-    state that predicts the held-out samples nearly as well as any."""
-    predict = partial(softmax, axis=1)
-    steps = measure_steps(outputs_SmC, is_label_mC, is_trained_m, predict, SIGNIFICANT)
-    if sum(slope for slope, _ in steps) < MEMORIZED:
-        return outputs_SmC
+    """Return the logits up to the first state that predicts the held-out samples nearly as well as any."""
     is_label_vC = is_label_mC[~is_trained_m]
     losses_S = -log_softmax(outputs_SmC[:, ~is_trained_m], axis=2)[:, is_label_vC].mean(1)
     fall = max(0.0, entr(is_label_vC.mean(0)).sum() - losses_S.min())  # from a guess by the classes' shares

@@ -10,7 +10,7 @@ from scipy.special import softmax
 from decentralized.labels import calibration, label_noise
 from decentralized.labels.calibration import Calibration
 from decentralized.labels.label_noise import Noise, judge_classes, judge_findings
-from decentralized.labels.memorization import GAIN, remove_memorization, select_early_states
+from decentralized.labels.memorization import GAIN, has_memorized, remove_memorization, select_early_states
 from decentralized.labels.value_outliers import judge_values
 from decentralized.utils.statistics import auroc
 
@@ -131,7 +131,7 @@ def test_wrong_labels_are_found_after_a_training_that_has_memorized_them():
     labels_m = np.where(is_wrong_m, (true_m + generator.integers(1, 6, 900)) % 6, true_m)
     is_label_mC = labels_m[:, None] == np.arange(6)
     states = np.array([0.1, 2, 2.5, 3])[:, None, None] * outputs
-    assert len(select_early_states(states, is_label_mC, is_trained_m)) == 4
+    assert not has_memorized(states, is_label_mC, is_trained_m)
 
     states[2:] += np.array([8, 20])[:, None, None] * (is_label_mC & is_trained_m[:, None])
     assert len(select_early_states(states, is_label_mC, is_trained_m)) == 2
