@@ -38,7 +38,7 @@ from decentralized.data.labelling.spellings import merge_spellings
 from decentralized.data.readers import image_folders
 from decentralized.data.readers.downloads import download_published, has_md5
 from decentralized.data.readers.image_files import Reading, check_memory
-from decentralized.data.readers.published import explain_file_errors, find_folder
+from decentralized.data.readers.published import explain_file_errors, find_folder, say_unread_file
 from decentralized.data.tasks.classification import Classification
 from decentralized.utils.errors import MissingPackage, UsageError
 from decentralized.utils.process.notes import Note, NoteKind
@@ -130,7 +130,8 @@ def _cifar(class_name: str, num_classes: int, path: Path, options: ReadOptions) 
     # back from the HWC view that torchvision makes to the planes of the file
     images = [torch.from_numpy(np.ascontiguousarray(split.data.transpose(0, 3, 1, 2))) for split in (train, test)]
     labels = [torch.tensor(split.targets) for split in (train, test)]
-    return Arrays(images[0], labels[0], images[1], labels[1], Classification(train.classes))
+    notes = say_unread_file(class_name.lower(), path, files)
+    return Arrays(images[0], labels[0], images[1], labels[1], Classification(train.classes), notes=notes)
 
 
 def svhn(path: Path, options: ReadOptions) -> Arrays:
@@ -149,7 +150,8 @@ def svhn(path: Path, options: ReadOptions) -> Arrays:
         train, test = (source(folder, split=split) for split in ("train", "test"))
     images = [torch.from_numpy(np.ascontiguousarray(split.data)) for split in (train, test)]
     labels = [torch.from_numpy(split.labels) for split in (train, test)]
-    return Arrays(images[0], labels[0], images[1], labels[1], Classification("0123456789"))
+    notes = say_unread_file("svhn", path, files)
+    return Arrays(images[0], labels[0], images[1], labels[1], Classification("0123456789"), notes=notes)
 
 
 def tinyimagenet(path: Path, options: ReadOptions) -> Arrays:

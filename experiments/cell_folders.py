@@ -51,8 +51,11 @@ def place_cells(cells: Sequence[Cell], grid_name: str) -> list[Cell]:
         folder = str(Path(config.results_dir) / (config.run_name or shorten_name(grid_name, config.results_dir)))
         name = shorten_name(cell.name, folder)
         own = dataclasses.replace(config, results_dir=folder, run_name=name, resume=not config.overwrite)
-        if not config.overwrite and "separate_tests" not in cell.settings and has_older_split(Path(folder)):
+        stored = [] if config.overwrite else list_stored_settings(Path(folder))
+        if "separate_tests" not in cell.settings and any(one.get("separate_tests") is False for one in stored):
             own = dataclasses.replace(own, separate_tests=False)
+        if reading := sorted({word for one in stored for word in one.get("recorded_reading", ())}):
+            own = dataclasses.replace(own, recorded_reading=tuple(reading))
         placed.append(Cell(name, cell.settings, cell.words, own))
     return placed
 
@@ -71,12 +74,12 @@ def split_seeds(setting: Cell, has_seed_folders: bool) -> list[Cell]:
     return cells
 
 
-def has_older_split(folder: Path) -> bool:
-    """Return whether an older version has split the data of a cell in a folder. New cells must then do the same."""
+def list_stored_settings(folder: Path) -> list[dict[str, Any]]:
+    """Return the settings of the cells in a folder. New cells must read the data as those of an older version did."""
     stages = [stage for cell in folder.glob("*-*/") for stage in RunFolder(cell).list_first_stages()[:1]]
     with contextlib.suppress(UsageError, KeyError):  # damage is reported where the run is opened
-        return any(read_run_config(stage.config_path)["config"].get("separate_tests") is False for stage in stages)
-    return False
+        return [read_run_config(stage.config_path)["config"] for stage in stages]
+    return []
 
 
 def shorten_name(name: str, parent: str) -> str:

@@ -36,7 +36,7 @@ def run(config: WalkConfig, given: Given) -> None:
         metric = world.job.dataset.task.metric
         if config.goal > 1 if metric.higher_is_better else config.goal <= 0:
             raise UsageError(f"--goal {config.goal:g}: this value is impossible for the {metric.name}.")
-        begin_results(config, folder, world.job.identity)
+        begin_results(config, folder, world.job.identity, data_notes=world.job.dataset.notes)
 
         policies = make_policies(config, names, world, folder)
         seeds = [derive_seed(config.seed, "measured walk", s) for s in range(config.seeds)]

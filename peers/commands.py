@@ -156,6 +156,7 @@ def check_owner(asked: Namespace) -> None:
         return
     from decentralized.extras.tables.described_columns import say_columns
     from decentralized.peers import disclosure
+    from decentralized.peers.agreement.common_columns import check_no_persons, list_headings
     from decentralized.peers.owner_run import read_owner
 
     if asked.offline:
@@ -163,6 +164,8 @@ def check_owner(asked: Namespace) -> None:
         with stay_offline():
             config, own = read_owner(team, choices, name, find_folder(team, name, asked) if name else None)
         say("\n".join(disclosure.describe_reading(config, own) + disclosure.describe_leaving(config, own, team)))
+        if own.table is not None:
+            check_no_persons(own.table.columns, {0: list_headings(own.table)})
         return
     key = find_key(team, asked.key, asked.listen)
     with join_privately(team, key, find_folder(team, key.name, asked), choices) as owner:

@@ -12,7 +12,7 @@ from scipy import sparse
 from decentralized.communication.linear_round import Line
 from decentralized.data.core.file_search import listed
 from decentralized.extras.tables.columns.cell_counts import SHORT
-from decentralized.peers.agreement.common_columns import describe_often, list_headings, list_own_categories
+from decentralized.peers.agreement.common_columns import describe_often, list_headings, list_own_categories, list_unsure
 from decentralized.peers.agreement.common_samples import TASKS
 from decentralized.peers.agreement.larger_owners import list_guesses
 from decentralized.peers.agreement.own_samples import KINDS, OwnSamples
@@ -28,7 +28,7 @@ from decentralized.training.storage.checkpoint import KEEP, count_bytes, snapsho
 from decentralized.training.storage.kept_models import STATES
 from decentralized.utils.args import Config
 from decentralized.utils.errors import UsageError, show_text
-from decentralized.utils.wording import format_bytes
+from decentralized.utils.wording import format_bytes, plain_name
 from decentralized.workers.engines.row_layout import constants_of
 
 NOT_PRIVATE = (
@@ -165,8 +165,9 @@ def list_open_items(own: OwnSamples, team: Team) -> list[str]:
         if words := {word for column in list_headings(own.table).columns for word in column.absent or ()}:
             items.append(f"what stands for a missing value in each column: {listed(sorted(words), most=SHOWN)}")
         often = describe_often(own.table.has_persons)
+        unsure = list_unsure(own.table)
         for name, categories in list_own_categories(own.table).values.items():
-            if categories:
+            if categories and plain_name(name) not in unsure:  # for which the team stops
                 items.append(f"categories of {name} that you have {often}: {listed(categories, most=SHOWN)}")
     if list_guesses(own).samples < SHORT:
         items.append(

@@ -44,7 +44,7 @@ from decentralized.peers.masking import NEEDS_ALL_OWNERS
 from decentralized.peers.owner_folder import JOURNAL, MAILBOXES, open_owner_folder
 from decentralized.peers.owner_state import OwnerState
 from decentralized.peers.team_file import Team, check_gossip, configure_owner, describe_team
-from decentralized.peers.upgrade import check_rounds_go_on, check_team_goes_on, mention_older_version
+from decentralized.peers.upgrade import check_rounds_go_on, check_team_goes_on, is_older_team, mention_older_version
 from decentralized.storage.folder_reader import RunFolder
 from decentralized.storage.provenance import provenance
 from decentralized.storage.run_files import read_json, read_result, write_json
@@ -56,6 +56,7 @@ from decentralized.training.protocols import check_differentiable, find_derivati
 from decentralized.training.trainer import Trainer
 from decentralized.utils.args import Config
 from decentralized.utils.config.from_record import locate_copy
+from decentralized.utils.config.new_run import check_new_data
 from decentralized.utils.errors import UsageError, show_text
 from decentralized.utils.files import read_bytes, replaced
 from decentralized.utils.process.notes import NoteKind, get_fact, get_kind
@@ -91,9 +92,12 @@ def read_owner(
     read_samples = partial(read_own_samples, config, team.terms.classes, team_format=team.terms.format)
     previous = team.terms.previous
     if previous is None or folder is None or owner not in previous.owners:
-        return config, read_samples()
-    own = read_samples(partial(find_old_parts, previous.digest, owner, folder))
-    return config, note_dropped_corrections(own)
+        own = read_samples()
+    else:
+        own = note_dropped_corrections(read_samples(partial(find_old_parts, previous.digest, owner, folder)))
+    if not is_older_team(team.terms.format):
+        check_new_data(own.arrays.notes, "Other flags need a new team file.")
+    return config, own
 
 
 def note_dropped_corrections(own: OwnSamples) -> OwnSamples:

@@ -55,6 +55,7 @@ REFUSED = {  # flags of main.py, and why a team cannot have them
     **dict.fromkeys(("corrections", "checked_labels"), "each owner adds its own to 'train'"),
     "scale": "owners agree on one scaling",
     "start_weights": "only a simulated stage 2 continues from stage 1",
+    "stage1_class_weights": "the owners count their classes together",
     "init": "all owners start from the same model",
 }
 REFUSED_VALUES = {

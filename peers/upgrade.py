@@ -22,7 +22,13 @@ from typing import Any, Protocol
 from decentralized.storage.folder_reader import RunFolder
 from decentralized.storage.formats import FORMAT
 from decentralized.storage.recorded_columns import add_recorded_reading
-from decentralized.storage.upgrade import UNSCALED_NETWORKS, has_full_last_round, is_older, read_run_config
+from decentralized.storage.upgrade import (
+    COUNTED_NAMES,
+    UNSCALED_NETWORKS,
+    has_full_last_round,
+    is_older,
+    read_run_config,
+)
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.protocols import has_whole_rounds
 from decentralized.utils.args import Config
@@ -94,9 +100,11 @@ def check_rounds_go_on(job: Job, stage: RunFolder) -> None:
 
 def recall_defaults(team: Team, flags: Mapping[str, Any], folder: Path | None) -> dict[str, Any]:
     """Return the defaults with which an older version has begun an owner's run. A team file has only the flags."""
+    plain: dict[str, Any] = {"recorded_reading": (COUNTED_NAMES,)} if is_older_team(team.terms.format) else {}
     if team.terms.format >= FIRST_WITH_OWN_STATISTICS:
-        return {}
-    plain = {} if team.terms.format >= FIRST_WITH_REMEDIES else {name: getattr(Config, name) for name in REMEDIES}
+        return plain
+    if team.terms.format < FIRST_WITH_REMEDIES:
+        plain |= {name: getattr(Config, name) for name in REMEDIES}
     plain["separate_tests"] = False  # the owners keep their splits
     plain["keep_best"] = False  # whose sum the journal of an older team lacks
     plain["winograd"] = False

@@ -1,6 +1,7 @@
 """Recall what the guesses of an older version decided about a table, so that its run keeps its columns and its split.
 
-The run's columns.csv has these decisions. They become the words of the setting ``recorded_reading``.
+The run's columns.csv has these decisions. They become the words of the setting ``recorded_reading``. The words that
+follow from the settings alone are added by storage/upgrade.py.
 """
 
 from __future__ import annotations
@@ -13,6 +14,7 @@ from pathlib import Path
 from typing import Any
 
 from decentralized.storage.folder_reader import RunFolder
+from decentralized.storage.upgrade import COUNTED_NAMES
 from decentralized.utils.errors import show_text
 from decentralized.utils.registry import is_table_data
 
@@ -32,7 +34,7 @@ def add_recorded_reading(path: str | os.PathLike[str], record: dict[str, Any]) -
         return record
     run = Path(path).resolve().parent.parent
     rows = _read_rows(run)
-    words = []
+    words = list(config.get("recorded_reading", ()))
     for row in rows:
         if row["remark"] not in REMARKS:
             continue
@@ -86,6 +88,11 @@ def _may_be_person_today(row: dict[str, str]) -> bool:
 def recall_persons(words: Sequence[str]) -> dict[str, bool]:
     """Return for some columns whether they were taken for persons."""
     return dict.fromkeys(list_recorded(words, INPUT), False) | dict.fromkeys(list_recorded(words, PERSON), True)
+
+
+def recall_full_names(words: Sequence[str], count: int, default: bool) -> bool:
+    """Return whether so many rare full names under a header such as name are persons."""
+    return count > 30 if COUNTED_NAMES in words else default
 
 
 def list_recorded(words: Sequence[str], prefix: str) -> list[str]:

@@ -19,6 +19,9 @@ from decentralized.utils.registry import get_reader_name
 Json = dict[str, Any]
 UNSCALED_NETWORKS = ("cnn_quick", "squeezenet_bn", "resnet_quick")  # up to format 19, their heads had the scale 1
 OWN_DATA = r"(?!(digits|svhn|cifar100?|tinyimagenet|(fashion|k)?mnist|elpv|air|timeseries(-\w+)?|None)$).*"
+# Words of the setting recorded_reading:
+COUNTED_NAMES = "counted_names"  # rare full names were persons only if there were over 30
+PLAIN_LISTS = "plain_lists"  # class weights have counted unlisted samples too, and a mask was read as ids
 
 
 def read_run_config(path: str | os.PathLike[str]) -> Json:
@@ -82,6 +85,8 @@ def upgrade_settings(stored: Mapping[str, Any], run_format: int) -> Json:
         settings.setdefault("sample_rate", 8000)  # which now follows the files
     if re.fullmatch(OWN_DATA, str(stored.get("dataset_name"))):
         settings.setdefault("separate_tests", False)  # the run keeps its split
+    if words := list_former_readings(stored):
+        settings["recorded_reading"] = list(dict.fromkeys([*stored.get("recorded_reading", ()), *words]))
     if stored.get("dataset_name") == "svhn" and run_format <= 19:
         settings["photo_augment"] = "none"
     is_of_files = get_reader_name(stored.get("dataset_name")) == "imagefolder"
@@ -96,6 +101,17 @@ def upgrade_settings(stored: Mapping[str, Any], run_format: int) -> Json:
         if settings.get(name):
             settings[name] = upgrade_network_name(settings[name], run_format)
     return settings
+
+
+def list_former_readings(stored: Mapping[str, Any]) -> list[str]:
+    """Return the words of ``recorded_reading`` by which a run up to format 20 keeps its persons and its weights."""
+    words = []
+    if re.fullmatch(OWN_DATA, str(stored.get("dataset_name"))):
+        words.append(COUNTED_NAMES)
+    has_other_counts = stored.get("class_weights") and (stored.get("keep_samples") or stored.get("new_labels"))
+    if has_other_counts or stored.get("drop_samples"):
+        words.append(PLAIN_LISTS)
+    return words
 
 
 def upgrade_network_name(name: str, stored_format: int) -> str:

@@ -31,7 +31,7 @@ from decentralized.training.storage.stored_run import check_other_seeds, read_st
 from decentralized.training.trainer import train
 from decentralized.utils.args import Config
 from decentralized.utils.config.fields import marked
-from decentralized.utils.config.new_run import check_lora, check_new_run
+from decentralized.utils.config.new_run import check_lora, check_new_data, check_new_run
 from decentralized.utils.errors import LEDGER, UsageError, check_installed, name_flag
 from decentralized.utils.process.progress import say_once, within
 from decentralized.utils.registry import call_extra
@@ -70,6 +70,7 @@ def prepare_run(
     job = build(config, execution) if stored is None else stored.build_job()
     if stored is None and RunFolder(run_dir).is_stage1:
         check_new_run(config)
+        check_new_data(job.dataset.notes)
     elif stored is None and getattr(config, "model_B", None):
         check_lora(config)
     check_algorithm(job)
@@ -145,7 +146,7 @@ def follow_first_seed(config: C, first: RunFolder) -> C:
         job = build(resolve_workers(dataclasses.replace(as_first, seed=stored["seed"], quiet=True)))
         restarts = plan_longer_job(job, config.epochs).config.restarts
         job.engine.close()
-    names = ("photo_augment", "separate_tests", "head_scale", "mirrored_weights")
+    names = ("photo_augment", "separate_tests", "head_scale", "mirrored_weights", "recorded_reading")
     kept = {name: getattr(as_first, name) for name in names}
     return dataclasses.replace(config, restarts=restarts, **kept)
 

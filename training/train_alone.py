@@ -55,6 +55,7 @@ def train_baselines(config: Config, summary: dict[str, Any], run_dirs: list[Path
             epochs=epochs, max_rounds=None, restarts=tuple(stored["config"].get("restarts", ())),
             photo_augment=stored["config"].get("photo_augment"), batch_norm="local", logit_adjustment=0.0,
             keep_best=keep_best, batches=distributed.run_on_rank_0(partial(choose_batches, run_dir)),
+            recorded_reading=tuple(stored["config"].get("recorded_reading", ())),
         )  # fmt: skip
         with guard_baseline("each worker alone"), within("each worker alone"), count_time(CONTROLS):
             if not distributed.run_on_rank_0(partial(has_baseline, run_dir)):

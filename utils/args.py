@@ -306,8 +306,12 @@ class OptimizerFlags:
         check=POSITIVE, when=ADAM,
     )
     class_weights: str | None = flag(
-        None, help="weight each sample's loss by the inverse frequency of its class in all training data, so that rare "
+        None, help="weight each sample's loss by the inverse frequency of its class in the training set, so that rare "
         "classes count as much as frequent classes", choices=("balanced",),
+    )
+    stage1_class_weights: tuple[float, ...] = flag(
+        (), help="the weights that --class_weights has given the classes in stage 1. The program sets this, so that "
+        "stage 2 keeps them", check=POSITIVE, changes_results=False, marks="job",
     )
     loss: str | None = flag(
         None, help="your own loss: a function (outputs, targets) that returns one loss per sample (default: "

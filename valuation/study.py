@@ -72,7 +72,7 @@ def value_data(config: ValuationConfig, folder: Path) -> dict[str, Any]:
     if any(name in OF_SAMPLES and not why_not(name, job, has_truth) for name in config.valuations or VALUATIONS):
         import_zarr()
     check_layer(job, config.feature_layer)
-    job.identity = begin_results(config, folder, job.identity, has_whole_rounds(job))
+    job.identity = begin_results(config, folder, job.identity, has_whole_rounds(job), job.dataset.notes)
 
     path = folder / "valuation.json"
     stored = read_record(path, "methods")["methods"] if path.exists() else {}

@@ -21,10 +21,13 @@ from decentralized.data.core.file_search import displayable, find_files, is_tabl
 from decentralized.data.labelling.part_names import find_parts, name_all_parts, name_parts, say_parts
 from decentralized.data.labelling.sample_list import PARTS, Found, Kind, Sample, get_stem
 from decentralized.data.labelling.sample_parts import divide
+from decentralized.data.labelling.spellings import spell_plainly
 from decentralized.utils.errors import UsageError
+from decentralized.utils.process.notes import Note, NoteKind
 from decentralized.utils.registry import call_extra
 
 NO_CLASS = re.compile(r"_.*_")  # folders that are none: the _background_noise_ of Speech Commands
+UNSORTED = re.compile(r"(.*[\W_])?(images?|imgs?|unlabell?ed|unknown|unsorted)", re.IGNORECASE)
 
 
 def labelled_files(path: Path, kind: Kind, label_column: str | None = None, may_have_one_class: bool = False) -> Found:
@@ -61,6 +64,8 @@ def labelled_files(path: Path, kind: Kind, label_column: str | None = None, may_
     )
     if not is_labelled:
         raise _no_labels(found, path, kind)
+    if not found.is_labelled_by_tables and all(sample.label in folders for sample in found.samples):
+        _leave_out_unsorted(found, kind, is_of_team=may_have_one_class)
     divide(path, found, kind, is_of_team=may_have_one_class)
     reasons = _explain_tables(found, kind)
     found.skipped += [f"{displayable(os.path.relpath(file, path))} ({reason})" for file, reason in reasons.items()]
@@ -208,6 +213,26 @@ def _label_without_tables(found: Found, kind: Kind, folder_parts: Mapping[str, s
             "same class folders, or rename them to train, val and test"
         )
     return True
+
+
+def _leave_out_unsorted(found: Found, kind: Kind, is_of_team: bool) -> None:
+    """Leave out a held-out part whose only folder is no class of the training, as in test/images. Other owners may
+    train such a class, so in a team only a usual name for unlabelled files counts, and it stops a new run."""
+    trained = {spell_plainly(sample.label) for sample in found.samples if sample.part == "train"}
+    if len(trained) < 2 and not is_of_team:
+        return
+    for part in ("val", "test"):
+        labels = {sample.label for sample in found.samples if sample.part == part}
+        if len(labels) != 1 or spell_plainly(folder := labels.pop()) in trained:
+            continue
+        where = f"in the {part} folder {displayable(folder)!r}, which is no class of the training"
+        if not is_of_team:
+            files = [sample.file for sample in found.samples if sample.part == part]
+            found.skipped += say_skipped(files, where, f"{kind.many} {where}")
+            found.samples = [sample for sample in found.samples if sample.part != part]
+        elif UNSORTED.fullmatch(folder):
+            advice = "sort them into class folders, or move them away"
+            found.notes.append(Note(f"all {part} {kind.many} lie {where}: {advice}", NoteKind.UNCLEAR))
 
 
 def _label_by_name(found: Found) -> bool:

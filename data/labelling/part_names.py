@@ -2,15 +2,12 @@
 
 from __future__ import annotations
 
-import difflib
 import re
-import warnings
 from collections import Counter
 from collections.abc import Collection, Iterable, Mapping
 
 from decentralized.data.core.file_search import listed
 from decentralized.data.labelling.sample_list import PARTS
-from decentralized.utils.errors import UsageError
 from decentralized.utils.process.notes import Note, NoteKind
 
 THREE_PARTS = "give train, val and test (as folders, files, a column split or keys of a dictionary)"
@@ -92,31 +89,23 @@ def say_parts(parts: Mapping[str, str]) -> list[str]:
     return [f"these names are taken for parts ({meanings}); rename what is none"]
 
 
-class MistypedPart(UsageError):
-    """A cell was meant to name a part, but does not."""
-
-
-def check_part_cells(
+def say_unknown_part(
     column: str, cells: Iterable[str], places: Iterable[str], parts: Mapping[str, str] = PARTS
-) -> None:
-    """Name the first cell that is no part, in a column that seems to hold parts. ``places``: where each cell lies.
-
-    Raises :class:`MistypedPart` for a slip. A further part that is meant, such as 'unsupervised', gets a warning."""
+) -> list[Note]:
+    """Return a note on the first cell that is no part, in a column that seems to hold parts. Such a column does not
+    split the data, so the note stops a new run. ``places``: where each cell lies."""
     cells = list(cells)
     counts = Counter(cell.lower() for cell in cells if cell)
     named_parts = {parts[word] for word in counts if word in parts}
     training_count = sum(count for word, count in counts.items() if parts.get(word) == "train")
     if len(named_parts) < 2 and 2 * training_count <= counts.total():
-        return
+        return []
     for cell, place in zip(cells, places, strict=True):
-        word = cell.lower()
-        if not word or word in parts:
-            continue
-        fact = f"{place}: {cell[:40]!r} in the column {column!r} is not train, val or test"
-        if counts[word] == 1 or difflib.get_close_matches(word, list(parts)):
-            raise MistypedPart(f"{fact}: correct it")
-        warnings.warn(f"{fact}, so this column does not split the data: rename or delete such rows", stacklevel=2)
-        return
+        if cell and cell.lower() not in parts:
+            fact = f"{place}: {cell[:40]!r} in the column {column!r} is not train, val or test"
+            advice = "correct or delete such rows, or rename the column if it is no split"
+            return [Note(f"{fact}: {advice}", NoteKind.UNCLEAR)]
+    return []
 
 
 def find_parts(name: str) -> set[str]:

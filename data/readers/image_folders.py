@@ -112,7 +112,8 @@ def read_tinyimagenet(path: Path, options: ReadOptions) -> Arrays:
     def incomplete(what: Path) -> UsageError:
         return UsageError(
             f"tinyimagenet: {what} is missing; {root} must contain the unpacked tiny-imagenet-200.zip (wnids.txt, "
-            "train/<wnid>/images, val/images, val/val_annotations.txt); --download fetches it"
+            "train/<wnid>/images, val/images, val/val_annotations.txt); --download fetches it, and --dataset_name "
+            "imagefolder reads any class folders"
         )
 
     if not (root / "wnids.txt").is_file():

@@ -32,6 +32,7 @@ from decentralized.data.core.holdout import split_validation
 from decentralized.data.readers.downloads import download_from_any, has_md5
 from decentralized.data.tasks.classification import Classification
 from decentralized.utils.errors import UsageError
+from decentralized.utils.process.notes import Note, NoteKind
 
 NO_CERTIFICATES = (  # the Python of python.org has none on macOS
     "Python may lack root certificates: run 'pip install certifi', and set SSL_CERT_FILE to the path that "
@@ -148,6 +149,14 @@ def find_folder(path: Path, file_name: str, usual: str = "") -> Path:
     folders = [path / usual, path, *(inner / usual for inner in sorted(path.glob("*/")))]
     expected = path if path.name == usual else path / usual
     return next((folder for folder in folders if os.path.isfile(folder / file_name)), expected)
+
+
+def say_unread_file(name: str, path: Path, files: list[tuple[Path, str]]) -> tuple[Note, ...]:
+    """Return the note that stops a new run if ``path`` is a file, but none of the published ``files``."""
+    if not path.is_file() or path in dict(files) or path.name == ARCHIVES.get(name):
+        return ()
+    fact = f"{name}: {path} is not read, because it is none of the usual files ({files[0][0].name}, ...)"
+    return (Note(f"{fact}: name their folder, or save your own samples as a .npz file", NoteKind.UNCLEAR),)
 
 
 @contextmanager

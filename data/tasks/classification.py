@@ -64,8 +64,13 @@ class Classification(Task):
         The weights need the class counts of all workers, which privacy noise does not cover.
         """
         count_C = targets_m.bincount(minlength=self.num_outputs).double()
+        weight_C = torch.where(count_C > 0, len(targets_m) / ((count_C > 0).sum() * count_C.clamp(min=1)), 1.0)
+        return self.with_weights(weight_C)
+
+    def with_weights(self, weight_C: Tensor) -> Classification:
+        """Return this task with these weights of its classes."""
         task = copy.copy(self)
-        task.weight_C = torch.where(count_C > 0, len(targets_m) / ((count_C > 0).sum() * count_C.clamp(min=1)), 1.0)
+        task.weight_C = weight_C
         return task
 
     def judge_by(self, objective: str) -> Classification:

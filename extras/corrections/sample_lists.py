@@ -62,8 +62,6 @@ def match_list(flag: str, path: str, data: Arrays) -> list[int]:
     if changed_lines:
         change = f"line {changed_lines[0]}: the sample has another id or label now, so the data may have changed"
         warnings.warn(f"{flag} {path}, {change}; samples are found by their sources", stacklevel=2)
-    if len(ids) > 2 and max(ids) <= 1:
-        warnings.warn(f"{flag} {path} looks like a mask, but is read as ids: list the samples instead", stacklevel=2)
     return ids
 
 

@@ -12,7 +12,7 @@ from pathlib import Path
 from decentralized.data.core.file_search import displayable, listed, say_skipped, suffix_of
 from decentralized.data.labelling import sample_list
 from decentralized.data.labelling.cheap_labels import find_abstentions
-from decentralized.data.labelling.part_names import MistypedPart, name_parts, say_parts
+from decentralized.data.labelling.part_names import name_parts, say_parts
 from decentralized.data.labelling.sample_list import Found, Kind, Sample
 from decentralized.extras.file_tables.file_index import FileIndex
 from decentralized.extras.file_tables.table_of_files import (
@@ -24,6 +24,7 @@ from decentralized.extras.file_tables.table_of_files import (
 )
 from decentralized.extras.tables.roles.label_columns import read_classes
 from decentralized.utils.errors import UsageError
+from decentralized.utils.process.notes import NoteKind, get_kind
 from decentralized.utils.wording import count_noun, plain_name
 
 CHECKED = re.compile(r"clean|checked|gold|verified|expert|correct", re.IGNORECASE)  # in the name of a table
@@ -95,8 +96,6 @@ def _read_tables(
         report = TableReport()
         try:
             rows = read_rows_of_files(table, stems, label_column, index, report)
-        except MistypedPart:
-            raise
         except UsageError as error:
             errors.append(error)
             continue
@@ -105,7 +104,8 @@ def _read_tables(
             tables[file] = rows
             place = displayable(os.path.relpath(file, path))
             file_notes = () if table.separator else table.notes
-            notes += [f"{place}: {note}" for note in (*file_notes, *report.notes)]
+            for note in (*file_notes, *report.notes):
+                notes.append(note if get_kind(note) == NoteKind.UNCLEAR else f"{place}: {note}")  # which has its place
     return tables, notes, errors
 
 

@@ -159,8 +159,9 @@ def _add_samples(found: Found, sources: list[Source], request: RoleRequest, rows
     cell_R: list[str] = []
     for source in sources:
         roles = decide_roles([source.table], request)
-        part_R += label_columns.read_part_column(source.table.cells, roles.part, source.part, source.name_rows())
-        cell_R += source.table.cells[roles.content].tolist()
+        cells = source.table.cells
+        part_R += label_columns.read_part_column(cells, roles.part, source.part, source.name_rows(), found.notes)
+        cell_R += cells[roles.content].tolist()
     without_file, without_label = [], []
     for place, part, file, row in zip(place_R, part_R, map(read_cell, cell_R), rows, strict=True):
         if not isinstance(file, HeldFile):

@@ -21,11 +21,11 @@ from decentralized.data.core.held_files import HeldFile
 from decentralized.data.core.near_copies import group_images
 from decentralized.data.core.sample_ties import Ties
 from decentralized.data.labelling import sample_list
-from decentralized.data.labelling.part_names import check_part_cells
+from decentralized.data.labelling.part_names import say_unknown_part
 from decentralized.extras.file_tables.sample_details import list_used, select_details
 from decentralized.extras.file_tables.sample_persons import tie_samples
 from decentralized.extras.tables.columns.description import Column
-from decentralized.extras.tables.columns.row_parts import check_split, draw_test_rows, read_owners, read_parts
+from decentralized.extras.tables.columns.row_parts import draw_test_rows, read_owners, read_parts, say_unused_split
 from decentralized.extras.tables.columns.row_sources import prepare_sources, read_sources
 from decentralized.extras.tables.columns.targets import encode_targets, match_held_out_classes
 from decentralized.extras.tables.files.headers import name_table
@@ -72,7 +72,7 @@ def read_pixel_tables(path: Path, options: ReadOptions) -> Arrays | None:
         raise UsageError(f"imagefolder: no row of {path} has a label in the column {label!r}")
     cells, source_R, part_R, labels_R = (one[is_known_R] for one in (cells, source_R, part_R, labels_R))
     images = read_pixels(cells, roles, source_R, path)
-    part_R = read_usage(cells, part_R, source_R)
+    part_R = read_usage(cells, part_R, source_R, notes)
     has_given_validation = "val" in part_R
     has_given_test = "test" in part_R
     digest_R = digest_samples(images)
@@ -155,17 +155,17 @@ def _read_rows(path: Path, request: RoleRequest) -> tuple[pd.DataFrame, ColumnRo
     cells = pd.concat([source.table.cells for source in sources], ignore_index=True)
     source_R = np.array([row for source in sources for row in source.name_rows()], dtype=object)
     if roles.part is None:
-        check_split(sources, cells)
+        notes += say_unused_split(sources, cells)
     part_R = read_parts(sources, [Column(roles.part, "split")] if roles.part else [])
     return cells, roles, source_R, part_R, file_notes + notes
 
 
-def read_usage(cells: pd.DataFrame, part_R: np.ndarray, source_R: np.ndarray) -> np.ndarray:
-    """Return the part of each row: that of its file, or what the column Usage says."""
+def read_usage(cells: pd.DataFrame, part_R: np.ndarray, source_R: np.ndarray, notes: list[str]) -> np.ndarray:
+    """Return the part of each row: that of its file, or what the column Usage says. Add to the ``notes``."""
     usage = next((name for name in cells if plain_name(str(name)) == "usage"), None)
     if usage is None:
         return part_R
     known_parts = PARTS | sample_list.PARTS
-    check_part_cells(str(usage), cells[usage], source_R, known_parts)
+    notes += say_unknown_part(str(usage), cells[usage], source_R, known_parts)
     parts = cells[usage].str.lower().map(known_parts)
     return part_R if parts.isna().any() else parts.to_numpy(dtype=object)

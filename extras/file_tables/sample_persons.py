@@ -52,7 +52,7 @@ def tie_samples(
     # 1. Read whom each sample is about.
     column = find_name(list(details), [options.group_column])
     if column is None and options.separate_tests:
-        column = _find_subject(table, digest_k)
+        column = _find_subject(table, digest_k, options.recorded_reading)
     if column is None:
         return ties
     name_k: np.ndarray | None = read_as_categories([table], Column(column, "group"))
@@ -75,12 +75,12 @@ def tie_samples(
     return Ties(np.array(own_k if is_chained else linked_k), None, person_k, column, has_groups)
 
 
-def _find_subject(table: Table, digest_k: np.ndarray) -> str | None:
+def _find_subject(table: Table, digest_k: np.ndarray, recorded: Sequence[str]) -> str | None:
     """Return the column that says whom each sample is about, if there is one."""
     columns = [Column(name, LEFT_OUT) for name, cells in table.cells.items() if not cells.is_unique]
     content = read_content([table], columns, {})
     _, original_k = np.unique(digest_k, return_index=True)  # without copies
-    return find_persons([table], content.columns, content.values, original_k).subject if columns else None
+    return find_persons([table], content.columns, content.values, original_k, recorded).subject if columns else None
 
 
 def _count_largest(digest_k: np.ndarray) -> int:

@@ -19,11 +19,11 @@ from decentralized.data.core.arrays import ReadOptions
 from decentralized.data.core.file_search import displayable, is_table, suffix_of
 from decentralized.data.labelling import sample_list
 from decentralized.data.labelling.part_names import (
-    check_part_cells,
     name_all_parts,
     name_part_by_first_word,
     name_parts,
     say_parts,
+    say_unknown_part,
 )
 from decentralized.data.labelling.sample_list import Findings, Sample
 from decentralized.extras.annotations.annotation_columns import (
@@ -294,7 +294,7 @@ def _read_parts(table: Table, header: list[str], parts: int | None, notes: list[
         notes += say_parts(longer)
     part_R = read_categories(pd.Series(part_R, dtype=object)).tolist()
     places = (f"{displayable(table.file.name)}, line {line}" for line in table.line_R)
-    check_part_cells(header[parts], part_R, places)
+    notes += say_unknown_part(header[parts], part_R, places)
     return part_R
 
 

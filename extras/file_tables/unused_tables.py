@@ -22,8 +22,10 @@ from decentralized.utils.process.shell_words import quote_word
 
 
 def explain_unused_tables(found: Found, kind: Kind) -> dict[str, str]:
-    """Say of each table among the other files why it gives no labels. A text that names no file is no table."""
-    files = [file for tables in list_label_tables(found.others) for file in tables]
+    """Say of each table among the other files why it gives no labels. A text that names no file is no table.
+    Nor is one that is named after its class folder, as the lists of boxes in TinyImageNet are."""
+    classes = {sample.label for sample in found.samples}
+    files = [file for tables in list_label_tables(found.others) for file in tables if not _is_of_class(file, classes)]
     stems = {sample_list.get_stem(sample.file) for sample in found.samples}
     reasons = {}
     for file in files if len(files) <= MOST_TABLES else ():
@@ -41,6 +43,12 @@ def explain_unused_tables(found: Found, kind: Kind) -> dict[str, str]:
             if not is_text:
                 reasons[file] = re.sub(rf"^{re.escape(file)}(?= (?:is|has|names) )", "it", str(error))
     return reasons
+
+
+def _is_of_class(file: str, classes: set[str]) -> bool:
+    """Return whether a file lies in a class folder, and begins with its name."""
+    folder = Path(file).parent.name
+    return folder in classes and Path(file).name.startswith(folder)
 
 
 def _explain_table(table: Table, stems: set[str], kind: Kind) -> str:

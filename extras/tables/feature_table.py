@@ -34,7 +34,6 @@ from decentralized.extras.tables.columns.misleading_values import add_missing_co
 from decentralized.extras.tables.columns.persons import PERSON
 from decentralized.extras.tables.columns.row_parts import (
     LabelledRows,
-    check_split,
     label_rows,
     leave_out_columns,
     leave_out_label_copies,
@@ -299,8 +298,6 @@ def choose_columns(
         if recorded_columns.MISSING_NA in options.recorded_reading and choices[name].absent is None:
             choices[name] = replace(choices[name], absent=tuple(sorted(UNKNOWN)))
         choices[name] = keep_na_class(choices[name], name, sources)
-    if roles.part is None:
-        check_split(sources, [name for name in tables[0].cells if not choices[name].kind])
     return choices
 
 

@@ -310,7 +310,8 @@ def read_rows(
         if label:
             table = fill_labels(table, label, sources, options)
             of_labels.append(replace(table, cells=table.cells[[label]]))
-        parts_R = label_columns.read_part_column(table.cells.drop(columns=labels), roles.part, part, sources)
+        other_cells = table.cells.drop(columns=[*labels, *roles.ignored], errors="ignore")
+        parts_R = label_columns.read_part_column(other_cells, roles.part, part, sources, found.notes)
         if not samples:
             samples = [Sample("", name) for name in _cells(table, label)]
         rows = zip(sources, parts_R, samples, _cells(table, text), _cells(table, owner), strict=True)

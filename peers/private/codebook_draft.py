@@ -22,12 +22,14 @@ from decentralized.data.core.arrays import ReadOptions
 from decentralized.extras.tables.columns import guesses
 from decentralized.extras.tables.columns.description import LEFT_OUT, Choice, Column
 from decentralized.extras.tables.columns.encoding import read_values
+from decentralized.extras.tables.columns.row_parts import say_unused_split
 from decentralized.extras.tables.columns.row_sources import Source, join_cells, match_sources, read_sources
 from decentralized.extras.tables.feature_table import choose_columns, describe_tables
 from decentralized.extras.tables.files.notation import name_alike, write_cells
 from decentralized.extras.tables.files.table_files import Table
 from decentralized.extras.tables.roles.column_roles import RoleRequest, decide_roles
 from decentralized.peers.private.codebook import BETWEEN, HEADER, REFUSED_KINDS, read_codebook
+from decentralized.utils.config.new_run import check_new_data
 from decentralized.utils.errors import UsageError, show_text
 from decentralized.utils.files import protect_cell, replaced
 from decentralized.utils.wording import count_noun
@@ -82,7 +84,10 @@ def draft_codebook(
 def _guess_columns(sources: Sequence[Source], options: ReadOptions, where: str) -> list[Column]:
     """Return all columns with their kinds. The guesses about identifiers are corrected for a short table."""
     tables = [source.table for source in sources]
-    choices = choose_columns(sources, decide_roles(tables, RoleRequest("features", options)), options, where)
+    roles = decide_roles(tables, RoleRequest("features", options))
+    choices = choose_columns(sources, roles, options, where)
+    if roles.part is None:
+        check_new_data(say_unused_split(sources, [name for name, choice in choices.items() if not choice.kind]))
     columns, _ = describe_tables(tables, options, choices, {})
     if sum(len(one.cells) for one in tables) > FEW_ROWS:
         return columns

@@ -7,6 +7,8 @@ import math
 from pathlib import Path
 from typing import Any
 
+import torch
+
 from decentralized.pruning.stage2.stage2_course import Basis, Course, plan_course
 from decentralized.scoring.own_methods import list_own_options
 from decentralized.scoring.stage1 import FinishedRun
@@ -59,6 +61,10 @@ def list_settings(stage1: FinishedRun, ratio: float, course: Course) -> dict[str
         changes["keep_best"] = False
     if config.model_B not in (None, config.model):  # stage 1 may itself have continued
         changes["start_weights"] = None
+    if config.class_weights:
+        samples = stage1.job.samples
+        classes_C = torch.arange(samples.task.num_outputs, device=samples.targets_n.device)
+        changes["stage1_class_weights"] = tuple(samples.task.weights(classes_C).tolist())
     if config.chooses:
         changes |= {"choose_ratio": (), "train_ratio": ratio}  # the record says what it was made with
     model = config.model_B or config.model

@@ -7,6 +7,7 @@ from PIL import Image
 
 import decentralized as dl
 from decentralized.data.dataset_loader import load_dataset
+from decentralized.utils.config.new_run import check_new_data
 from decentralized.utils.errors import UsageError
 
 pytestmark = pytest.mark.filterwarnings("ignore:.*(scores overfit them|same prediction|guessing|unreliable)")
@@ -91,9 +92,9 @@ def test_one_line_says_what_two_parts_are_used_for(train, form, second, capsys):
         assert "21 test samples" in output and "training labels decide" in line
 
 
-@pytest.mark.parametrize("rows,word", [([5], "trian"), (slice(5, 39), "trian"), ([5], "x")])
+@pytest.mark.parametrize("rows,word", [([5, 6], "external"), (slice(5, 39), "trian"), ([5], "x")])
 @pytest.mark.parametrize("form", WITH_COLUMN)
-def test_a_mistyped_cell_is_named(train, form, rows, word):
+def test_a_cell_that_is_no_part_is_refused(train, form, rows, word):
     place = "row 5" if form.endswith("frame") else "rows.csv, line 7"
     with pytest.raises(UsageError, match=f"{place}: '{word}' in the column 'split' is not train, val or test"):
         train(form, change_cells(rows, word))
@@ -102,12 +103,18 @@ def test_a_mistyped_cell_is_named(train, form, rows, word):
 @pytest.mark.parametrize("name,form", [("table", "table"), ("text", "texts"), ("imagefolder", "label table")])
 def test_other_cells_do_not_stop_a_run(tmp_path, name, form):
     def read(folder, parts):
-        return load_dataset(name, str(make_data(form, tmp_path / folder, parts)))
+        data = load_dataset(name, str(make_data(form, tmp_path / folder, parts)))
+        check_new_data(data.notes)
+        return data
 
     assert read("empty", change_cells([5], "")).val_n.sum() == 9
     assert read("no parts", np.array(["test", "control", "other"] * 20)).val_n is None
-    with pytest.warns(UserWarning, match="line 7: 'unsupervised' in the column 'split'"):
-        assert read("further", change_cells([5, 6], "unsupervised")).val_n is None
+
+
+@pytest.mark.parametrize("name,form", [("table", "table"), ("text", "texts")])
+def test_an_ignored_column_may_have_further_parts(tmp_path, name, form):
+    path = make_data(form, tmp_path / "data", change_cells([5, 6], "external"))
+    check_new_data(load_dataset(name, path, ignore_columns=("split",)).notes)
 
 
 def test_the_classes_that_validation_lacks_are_named(train):

@@ -4,7 +4,9 @@ import numpy as np
 import pandas as pd
 import pytest
 
+from decentralized.peers.__main__ import main
 from decentralized.peers.exchange.pools import Disagreement, LocalPool
+from decentralized.utils.errors import UsageError
 from tests.extras.tables.columns.test_persons import DRINKS, UNKNOWN_NAMES
 from tests.peers.teams import SmallTeam, make_patients
 
@@ -54,6 +56,21 @@ def test_all_stop_before_values_are_sent_if_one_owner_is_unsure(tmp_path, monkey
     with pytest.raises(Disagreement, match=f"{header} may name persons"):
         agree(tmp_path, [make_visits(0, names, header), make_visits(1, names[:3], header)])
     assert "ward" in repr(shared) and "east" not in repr(shared)
+
+
+def test_an_owner_with_rare_full_names_is_asked(tmp_path):
+    tables = [make_visits(k, UNKNOWN_NAMES[k::2]).drop(columns="age") for k in range(2)]
+    with pytest.raises(UsageError, match="'name' may name persons.*new team file"):
+        agree(tmp_path, tables)
+
+
+@pytest.mark.parametrize(("flags", "code"), [("", 2), ("--category_columns mom", 0)])
+def test_an_offline_check_announces_only_names_that_would_leave(tmp_path, capsys, flags, code):
+    team = SmallTeam(tmp_path, [make_visits(k, UNKNOWN_NAMES[:6], "mom") for k in range(2)], f"{FLAGS} {flags}")
+    assert main(["check", team.team.path, "--offline", "--dataset_path", team.paths[0]]) == code
+    output = capsys.readouterr().err
+    assert "categories of ward" in output
+    assert ("categories of mom" not in output) == ("error: mom may name persons" in output) == bool(code)
 
 
 def test_a_header_that_names_things_stops_no_team(tmp_path):

@@ -1,5 +1,6 @@
 """What is refused before a new run trains, and what is said as soon as it has."""
 
+import numpy as np
 import pytest
 
 import decentralized as dl
@@ -12,6 +13,7 @@ from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.errors import UsageError
 from decentralized.utils.registry import NETWORKS
 from tests.command import arguments, load, prune, refused, train
+from tests.data.exports import LABELS, SPLIT, make_features, save
 from tests.peers.teams import SmallTeam, make_patients
 
 SHARES = "--scheduler multistep --milestones 0.5 0.75"
@@ -54,6 +56,25 @@ def test_a_stored_run_with_such_milestones_goes_on(tmp_path, monkeypatch):
     train(tmp_path, *SHARES.split(), "--resume", "--epochs", "3", "--compare_alone")
     folder = prune(tmp_path, "--epochs", "3", "--pruning_algorithm", "random")
     assert load(stage / "summary.json")["epochs"] == 3 and (folder / "alone").is_dir()
+
+
+@pytest.mark.slow
+@pytest.mark.filterwarnings("ignore")
+def test_a_stored_run_with_a_further_part_goes_on(tmp_path, monkeypatch, capsys):
+    table = save(tmp_path / "rows.csv", make_features().assign(label=LABELS, split=[*SPLIT[2:], "other", "other"]))
+    words = f"--dataset_path {table} --results_dir {tmp_path} --run_name run --num_workers 1 --no-plots".split()
+    with monkeypatch.context() as patch:
+        patch.setattr(runner, "check_new_data", lambda notes: None)
+        assert main.main([*words, "--epochs", "1"]) == 0
+    assert main.main([*words, "--epochs", "2", "--resume"]) == 0
+    assert "'other' in the column 'split'" in refused(capsys, main.main([*words, "--overwrite"]))
+    assert load(tmp_path / "run/stage1/summary.json")["epochs"] == 2
+
+
+def test_labels_of_arrays_are_no_column(tmp_path, capsys):
+    np.savez(tmp_path / "a.npz", X=make_features(), y=LABELS)
+    words = arguments(tmp_path, "--dataset_path", tmp_path / "a.npz", "--label_column", "y")
+    assert "labels in the array y" in refused(capsys, main.main(words))
 
 
 @pytest.mark.slow

@@ -26,6 +26,7 @@ from decentralized.data.dataset_loader import Dataset, load_dataset
 from decentralized.data.held_out_copies import leave_out_copies
 from decentralized.data.id_lists import check_stamp, read_ids, stamp_data
 from decentralized.data.partition import owners_by_size, partition
+from decentralized.storage.upgrade import PLAIN_LISTS
 from decentralized.training.core.image_size import choose_image_size, is_enlarged_by_network
 from decentralized.training.core.new_labels import read_new_labels, replace_labels
 from decentralized.training.core.start_model import find_start
@@ -257,6 +258,15 @@ def prune_shards(config: Config, split: DataSplit, kept_ids: Tensor | None) -> l
     return [rest if len(rest) or may_idle else shard for rest, shard in zip(rests, shards, strict=True)]
 
 
+def list_weighted_labels(config: Config, split: DataSplit) -> Tensor:
+    """Return the labels that ``--class_weights`` counts: those of the training samples that the user's lists leave."""
+    if not (config.keep_samples or config.drop_samples) or PLAIN_LISTS in config.recorded_reading:
+        return split.list_labels()
+    ids = torch.cat(prune_shards(config, split, kept_ids=None))
+    dropped_ids = torch.tensor(read_dropped_ids(config, split.dataset), dtype=torch.int64)
+    return split.dataset.targets_n[ids[~torch.isin(ids, dropped_ids)]]
+
+
 def read_dropped_ids(config: Config, dataset: Dataset) -> list[int]:
     """Return the ids that ``--drop_samples`` names, without those of test samples."""
     ids = read_ids("--drop_samples", config.drop_samples, dataset) if config.drop_samples else []
@@ -268,6 +278,8 @@ def resolve_samples(config: Config, flag: str, dataset: Dataset, train_ids: Tens
     path = getattr(config, flag)
     check_stamp(f"--{flag}", path, stamp_data(dataset.fingerprint, dataset.sources))
     ids = torch.tensor(read_ids(f"--{flag}", path, dataset), dtype=torch.int64)
+    if len(ids) > 2 and ids.max() <= 1 and PLAIN_LISTS not in config.recorded_reading:
+        raise UsageError(f"--{flag} {path} has only zeros and ones, like a mask: list the ids of the samples instead.")
     say_samples(config, flag, ids.tolist(), dataset)
     warn_of_other_ids(f"--{flag}", ids, train_ids)
     return ids[ids < len(dataset.targets_n)]

@@ -17,6 +17,7 @@ from decentralized.communication.topology import Topology, build_topology
 from decentralized.data.core.batches import Batches, Samples
 from decentralized.data.core.kinds import find_kind
 from decentralized.data.dataset_loader import Dataset
+from decentralized.data.tasks.classification import Classification
 from decentralized.data.tasks.task import Task
 from decentralized.networks import blank, find_head, in_precision, load_model
 from decentralized.networks.architectures.mirrored_weights import mirror_squeezenet
@@ -28,8 +29,15 @@ from decentralized.networks.shared_norms import share_statistics, skip_whitening
 from decentralized.networks.trial_pass import check_network, mark_head
 from decentralized.storage.formats import FORMAT
 from decentralized.storage.provenance import provenance
+from decentralized.storage.upgrade import PLAIN_LISTS
 from decentralized.training.core import skew
-from decentralized.training.core.data_split import DataSplit, prune_shards, resolve_workers, split_data
+from decentralized.training.core.data_split import (
+    DataSplit,
+    list_weighted_labels,
+    prune_shards,
+    resolve_workers,
+    split_data,
+)
 from decentralized.training.core.free_memory import check_room
 from decentralized.training.core.frozen_features import freeze_network, make_last_layer
 from decentralized.training.core.prepared_job import Execution, Job
@@ -259,7 +267,7 @@ def make_samples(config: Config, split: DataSplit, scaling: Sequence[Tensor] | N
     means and the deviations of their inputs (default: those of the data)."""
     dataset, task = split.dataset, split.dataset.task
     if config.class_weights:
-        task = task.balanced(split.list_labels())
+        task = weigh_classes(config, split)
     sample_kind = find_kind(dataset.inputs_n.shape[1:], dataset.reading)
     kind, what = sample_kind.batches, sample_kind.name
     has_colour_images = dataset.pictures and dataset.channels == 3
@@ -274,6 +282,16 @@ def make_samples(config: Config, split: DataSplit, scaling: Sequence[Tensor] | N
         kind(dataset.inputs_n, task.encoded(dataset.targets_n), augmentation=augmentation, **common),
         kind(dataset.test_inputs_m, task.encoded(dataset.test_targets_m), **common),
     )
+
+
+def weigh_classes(config: Config, split: DataSplit) -> Task:
+    """Return the task with ``--class_weights``. A stage 2 keeps those of stage 1, so that their losses compare."""
+    task = split.dataset.task
+    if not config.stage1_class_weights or PLAIN_LISTS in config.recorded_reading:
+        return task.balanced(list_weighted_labels(config, split))
+    if not isinstance(task, Classification) or len(config.stage1_class_weights) != task.num_outputs:
+        raise UsageError("--stage1_class_weights are those of other classes: set the flags without --config.")
+    return task.with_weights(torch.tensor(config.stage1_class_weights, dtype=torch.float64))
 
 
 def count_classes(config: Config, split: DataSplit) -> Tensor | None:

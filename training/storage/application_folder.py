@@ -12,7 +12,7 @@ from __future__ import annotations
 import contextlib
 import dataclasses
 import shutil
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 from typing import TypeVar
 
@@ -28,7 +28,7 @@ from decentralized.training.storage.same_run import CannotGoOn, find_difference,
 from decentralized.training.storage.stored_run import check_same_data, compare_settings, is_continued
 from decentralized.utils.args import Config
 from decentralized.utils.config.from_record import IMPORTS
-from decentralized.utils.config.new_run import check_new_run
+from decentralized.utils.config.new_run import check_new_data, check_new_run
 from decentralized.utils.config.parser import Given
 from decentralized.utils.process.command import explain_interrupt
 from decentralized.utils.process.pending_results import ResultsMissing, run_each
@@ -47,16 +47,16 @@ def open_results(config: C, given: Given) -> Iterator[tuple[C, Path]]:
     folder = find_run_folder(config) / config.application
     with lock_run_folder(folder.parent), explain_interrupt("finished runs are kept, and --resume continues"):
         try:
-            check_stored_results(config, folder)
-            yield config, folder
+            yield follow_stored_results(config, folder), folder
         except ResultsMissing as missing:
             if not config.resume:
                 missing.again += " with --resume" + " instead of --overwrite" * config.overwrite
             raise
 
 
-def check_stored_results(config: Config, folder: Path) -> None:
-    """Raise :class:`UsageError` as :func:`open_results` does, for the results of one seed or of several."""
+def follow_stored_results(config: C, folder: Path) -> C:
+    """Return the configuration that reads the data as the stored results of one seed or of several did. Raise
+    :class:`UsageError` as :func:`open_results` does."""
     paths = [run.config_path for run in (RunFolder(folder), *RunFolder(folder).list_seeds())]
     stored = [path for path in paths if path.is_file() and is_continued(config, path.parent)]
     for path in stored:
@@ -67,6 +67,8 @@ def check_stored_results(config: Config, folder: Path) -> None:
         if path.parent != folder:
             settings["seed"] = config.seed
         compare_settings(config, path.parent, {"files": {}, **record, "config": settings})
+        config = dataclasses.replace(config, recorded_reading=tuple(settings.get("recorded_reading", ())))
+    return config
 
 
 def run_seeds(work: Callable[[C, Path], R], config: C, folder: Path) -> list[R]:
@@ -83,12 +85,15 @@ def run_seeds(work: Callable[[C, Path], R], config: C, folder: Path) -> list[R]:
     return run_each(run_seed, range(config.seed, config.seed + config.seeds))
 
 
-def begin_results(config: Config, folder: Path, identity: Identity, has_whole_rounds: bool = True) -> Identity:
+def begin_results(
+    config: Config, folder: Path, identity: Identity, has_whole_rounds: bool = True, data_notes: Sequence[str] = ()
+) -> Identity:
     """Write config.json, or raise :class:`UsageError` where the stored one names other data. Return the identity under
     which the results are stored. Results that ``--overwrite`` replaces are deleted here, after everything that could
     refuse the new ones."""
     if config.overwrite or not RunFolder(folder).has_run:
         check_new_run(config)
+        check_new_data(data_notes)
     replaced = folder.parent if RunFolder(folder).is_seed else folder
     if config.overwrite and any(replaced.rglob(RunFolder.config_path.name)):
         shutil.rmtree(replaced)

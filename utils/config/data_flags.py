@@ -35,10 +35,10 @@ CELLS = When(lambda c: TABLE.counts(c) or OWN_SERIES.counts(c), "it applies to y
 TABLE_OR_TEXT = When(lambda c: TABLE.counts(c) or TEXT.counts(c), "it applies to tables and texts")
 LABELLED = When(
     lambda c: TABLE_OR_TEXT.counts(c) or get_reader_name(c.dataset_name) in ("imagefolder", "audiofolder"),
-    "it applies to your own labelled data",
+    "it applies to tables, texts, and folders of images or clips. A .npz file has its labels in the array y",
 )
-ARRAY_FILE = When(lambda c: LABELLED.counts(c) or c.dataset_name == "arrays", LABELLED.needs)
-GROUPED = When(lambda c: ARRAY_FILE.counts(c) or c.dataset_name.startswith("data-"), LABELLED.needs)  # a program's
+ARRAY_FILE = When(lambda c: LABELLED.counts(c) or c.dataset_name == "arrays", "it applies to your own labelled data")
+GROUPED = When(lambda c: ARRAY_FILE.counts(c) or c.dataset_name.startswith("data-"), ARRAY_FILE.needs)  # a program's
 SOUND = When(lambda c: get_reader_name(c.dataset_name) == "audiofolder", "it applies to audio")
 SMALLEST_IMAGE = 8  # pixels a side: the deepest networks shrink a small image eightfold
 RESIZED = When(lambda c: c.image_size is not None or bool(c.pretrained), "it needs --image_size")
@@ -190,8 +190,8 @@ class DescriptionFlags:
         (), help="for tables and texts: columns to leave out", when=TABLE_OR_TEXT
     )
     recorded_reading: tuple[str, ...] = flag(
-        (), help="for tables: the guesses of the older version that began a run. The program sets this, so that the "
-        "run keeps its columns and its split", changes_results=False, marks="job",
+        (), help="the guesses of the older version that began a run. The program sets this, so that the run keeps "
+        "its columns, its split and its class weights", changes_results=False, marks="job",
     )
     category_columns: tuple[str, ...] = flag(
         (), help="for tables: columns to read as categories even if they hold numbers, such as postal codes",
@@ -215,7 +215,7 @@ class LeakFlags:
     separate_tests: bool = flag(
         True, help="do not train on exact copies of test and validation samples, and keep the images, clips or texts "
         "of one person on one side of a drawn split",
-        when=When(lambda c: not is_published_data(c.dataset_name) and not SERIES.counts(c), LABELLED.needs),
+        when=When(lambda c: not is_published_data(c.dataset_name) and not SERIES.counts(c), ARRAY_FILE.needs),
     )
 
 

@@ -1,9 +1,12 @@
-"""Refuse settings under which a new run cannot learn. A stored run that has them still opens and goes on."""
+"""Refuse a new run with settings that cannot learn, or with unclear data. A stored run still opens and goes on."""
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+
 from decentralized.utils.args import Config
 from decentralized.utils.errors import UsageError
+from decentralized.utils.process.notes import NoteKind, get_kind
 from decentralized.utils.registry import NETWORKS, is_of_user
 
 
@@ -11,6 +14,13 @@ def check_new_run(config: Config) -> None:
     """Raise :class:`UsageError` for settings that were surely meant otherwise."""
     check_milestones(config)
     check_lora(config)
+
+
+def check_new_data(notes: Iterable[str], advice: str = "") -> None:
+    """Raise :class:`UsageError` where a reader has noted that the data may be meant otherwise."""
+    for note in notes:
+        if get_kind(note) == NoteKind.UNCLEAR:
+            raise UsageError(f"{note}. {advice}".strip())
 
 
 def check_milestones(config: Config) -> None:

@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import Any, TypeVar
 
 from decentralized.storage.origin_names import GIVEN
+from decentralized.storage.upgrade import PLAIN_LISTS
 from decentralized.utils.args import Config
 from decentralized.utils.config.conditions import check_options, drop_unused_options
 from decentralized.utils.config.defaults import choose_defaults, find_default
@@ -36,6 +37,7 @@ METAVARS = {int: "N", float: "X", str: "NAME"}  # what --help calls a value, whe
 
 OPTIONS = {"option", "stage2_option"}  # flags that add to those of a record
 FOLLOWERS = {"alpha": "concentration", "scheduler": "gamma"}  # a flag that changes a record's first resets the second
+COUNTED_DATA = ("dataset_name", "keep_samples", "drop_samples", "class_weights")  # which renew a record's class weights
 ALIASES = {"model_A": "model"}
 
 WIDEST = 100  # columns of --help
@@ -348,6 +350,10 @@ def make_config(config_class: type[C], given: Mapping[str, Any], varied: bool = 
                 recorded[follower] = find_default(config_class, settings, follower)
         if any(name in given and given[name] != recorded.get(name) for name in ("epochs", "patience")):
             recorded["keep_best"] = False  # which belongs to the default length
+        if any(name in given and given[name] != recorded.get(name) for name in COUNTED_DATA):
+            recorded.pop("stage1_class_weights", None)
+            words = recorded.get("recorded_reading", ())
+            recorded["recorded_reading"] = tuple(word for word in words if word != PLAIN_LISTS)
         if "config" not in given and record["config"].get("engine") == "auto" and recorded.get("batch_parts") == 1:
             recorded["engine"] = "auto"  # each stored stage keeps its own
         if given.get("device") in ("cpu", "auto") and record["execution"].get("device", "cpu") != "cpu":

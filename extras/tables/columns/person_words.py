@@ -165,7 +165,6 @@ EAST_ASIAN_NAME = re.compile(
 )
 CODE = re.compile(r"[^\W\d]{1,4}[_-]?\d{2,}|[0-9a-f-]{8,}")
 PLACE_WORDS = frozenset("st saint sankt san santa sao fort port lake mount hospital clinic school street".split())
-MOST_PRODUCTS = 30  # under a header such as name, if they are spelled like full names
 COMMON_NAMES = frozenset(
     fold_text(
         # given names
@@ -225,9 +224,8 @@ def is_spelled_as_person(name: str, cells: Sequence[str]) -> bool:
     if are_mostly(NUMBERED_PERSON.fullmatch, texts) or are_mostly(EAST_ASIAN_NAME.fullmatch, texts):
         return True
     if is_name_header(name) and are_shaped_like_names(cells):
-        # No list has all names, and a shared name cannot be taken back. So many such cells count as persons.
-        # Of few, a tenth must be common names, but not only one Bloody Mary.
-        return len(cells) > MOST_PRODUCTS or sum(map(has_common_name, texts)) > max(1, len(texts) / 10)
+        # A tenth must be common names, but not only one Bloody Mary.
+        return sum(map(has_common_name, texts)) > max(1, len(texts) / 10)
     return are_mostly(has_common_name, texts, share=0.25)
 
 

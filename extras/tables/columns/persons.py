@@ -1,7 +1,8 @@
 """Find the columns that name persons, and the one that says whom each row is about.
 
 A column names persons if its header or its cells say so (person_words.py). That its rows are alike proves nothing,
-because those of a product or a machine are alike too.
+because those of a product or a machine are alike too. Rare full names under a header such as name look like products.
+No list has all names, and a shared name cannot be taken back, so they count as persons until the user says otherwise.
 
 Legend: R rows, k some of them.
 """
@@ -9,8 +10,8 @@ Legend: R rows, k some of them.
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from collections.abc import Collection, Mapping, Sequence
+from dataclasses import dataclass, replace
 from itertools import compress
 
 import numpy as np
@@ -24,6 +25,7 @@ from decentralized.extras.tables.columns.row_sources import join_arrays
 from decentralized.extras.tables.files.cell_values import are_plain
 from decentralized.extras.tables.files.notation import find_missing, write_array
 from decentralized.extras.tables.files.table_files import Table
+from decentralized.storage import recorded_columns
 from decentralized.utils.wording import plain_name
 
 PERSON = "names persons"  # why a column is left out
@@ -34,10 +36,12 @@ ONE_AGE = 0.8  # share of the repeated names that keep their age
 
 @dataclass(frozen=True)
 class Persons:
-    """Name the ``columns`` that name persons, and the one of them by which rows are about the same person, if any."""
+    """Name the ``columns`` that name persons, and the one of them by which rows are about the same person, if any.
+    ``unsure``: the columns that only look like full names."""
 
     columns: tuple[str, ...] = ()
     subject: str | None = None
+    unsure: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True)
@@ -60,24 +64,29 @@ class Evidence:
 
 def find_persons(
     tables: Sequence[Table], columns: Mapping[str, Column], values: Values, rows_k: np.ndarray,
-    recorded: Mapping[str, bool] | None = None,
+    recorded: Sequence[str] = (), stated_features: Collection[str] = (),
 ) -> Persons:  # fmt: skip
     """Return which of these columns name persons, judging by some rows that are no copies.
 
-    ``recorded``: whether a stored run has taken a column for persons, if that is known."""
-    recorded = recorded or {}
+    ``recorded``: the setting ``recorded_reading``. ``stated_features``: the columns that the user has made inputs."""
+    recorded_persons = recorded_columns.recall_persons(recorded)
     suspects = []
+    unsure = []
     for name in sorted(values, key=plain_name):
-        if not recorded.get(name, _may_name_persons(tables, columns[name], values[name])):
+        if not recorded_persons.get(name, _may_name_persons(tables, columns[name], values[name])):
             continue
         cells = list_cells(tables, columns[name])
-        evidence = _collect_evidence(columns[name], cells, values, rows_k, is_recorded=name in recorded)
+        evidence = _collect_evidence(columns[name], cells, values, rows_k, is_recorded=name in recorded_persons)
+        if not evidence.is_spelled and person_words.is_name_header(name) and person_words.are_shaped_like_names(cells):
+            unsure.append(name)
+            if recorded_columns.recall_full_names(recorded, len(cells), default=name not in stated_features):
+                evidence = replace(evidence, is_headed=True, is_spelled=True)
         if evidence.is_headed or evidence.is_spelled or evidence.is_id:
             suspects.append(evidence)
 
     subjects = [one for one in suspects if one.value_count > 1 and not person_words.is_staff_header(one.name)]
     subject = max(subjects, key=lambda one: one.rank).name if subjects else None
-    return Persons(tuple(one.name for one in suspects), subject)
+    return Persons(tuple(one.name for one in suspects), subject, tuple(unsure))
 
 
 def _may_name_persons(tables: Sequence[Table], column: Column, values_R: np.ndarray) -> bool:

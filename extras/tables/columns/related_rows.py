@@ -7,7 +7,7 @@ Legend: R rows with a label, k rows, G groups.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 
 import numpy as np
@@ -18,7 +18,7 @@ from scipy.sparse.csgraph import connected_components
 from decentralized.data.core.chance_copies import number_copies, number_copies_with_target, say_copied_rows
 from decentralized.extras.tables.columns.description import Column
 from decentralized.extras.tables.columns.guesses import FEWEST_PERSONS
-from decentralized.extras.tables.columns.persons import find_persons, number_groups
+from decentralized.extras.tables.columns.persons import Persons, find_persons, number_groups
 from decentralized.extras.tables.columns.row_digests import RowContent, digest_groups, digest_rows, read_as_categories
 from decentralized.extras.tables.files.table_files import Table
 
@@ -30,13 +30,13 @@ class RelatedRows:
     """Say which rows stay together.
 
     ``group_R`` numbers the groups, if these are drawn instead of rows. ``name_R`` has the group or the person of each
-    row ('': none) as ``column`` names it. ``person_columns``: all that name persons."""
+    row ('': none) as ``column`` names it. ``persons``: all columns that name persons."""
 
     digest_R: np.ndarray
     group_R: np.ndarray | None
     name_R: np.ndarray | None
     column: str | None
-    person_columns: tuple[str, ...]
+    persons: Persons
     notes: list[str]
     copy_R: np.ndarray | None = None  # a number that only copies share
 
@@ -50,7 +50,7 @@ def relate_rows(
     class_R: np.ndarray | None,
     group: str | None,
     stated_features: Collection[str],
-    recorded_persons: Mapping[str, bool] | None = None,
+    recorded: Sequence[str] = (),
 ) -> RelatedRows:
     """Return which of the kept rows stay together. ``part_R``: as the tables give it. ``group``: the user's column of
     groups. A column among the ``stated_features`` is an ordinary input, and keeps no rows together."""
@@ -60,7 +60,7 @@ def relate_rows(
     # 1. Find the copies, and then the persons. Copies would make a row number look like a person who returns.
     copy_R = number_copies(content_R, (values_R[kept_R] for values_R in content.describing.values()))
     _, original_k = np.unique(copy_R, return_index=True)
-    persons = find_persons(tables, content.columns, content.values, kept_R[original_k], recorded_persons)
+    persons = find_persons(tables, content.columns, content.values, kept_R[original_k], recorded, stated_features)
 
     exact_R = copy_R
     for target in (column for column in columns if column.kind == "value"):
@@ -95,7 +95,7 @@ def relate_rows(
     notes += say_copied_rows(len(kept_R) - len(original_k))
     is_all_given = {"val", "test"} <= set(part_R)
     digest_R = share_digests(digest_R, links)
-    return RelatedRows(digest_R, group_R, name_R, column, persons.columns, [] if is_all_given else notes, exact_R)
+    return RelatedRows(digest_R, group_R, name_R, column, persons, [] if is_all_given else notes, exact_R)
 
 
 def choose_persons(name_R: np.ndarray, is_free_R: np.ndarray, needed: Sequence[np.ndarray]) -> np.ndarray | None:

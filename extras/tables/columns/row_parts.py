@@ -16,7 +16,7 @@ from torch import Tensor
 from decentralized.data.core import holdout
 from decentralized.data.core.arrays import NOBODY, Owners
 from decentralized.data.core.file_search import displayable, listed, say_skipped
-from decentralized.data.labelling.part_names import WITHOUT_TEST, check_part_cells
+from decentralized.data.labelling.part_names import WITHOUT_TEST, say_unknown_part
 from decentralized.data.labelling.sample_list import PARTS
 from decentralized.data.labelling.sample_parts import TEST_SHARE
 from decentralized.data.tasks.task import Task
@@ -32,7 +32,6 @@ from decentralized.extras.tables.columns.targets import encode_targets, match_he
 from decentralized.extras.tables.files.notation import name_alike, write_cells
 from decentralized.extras.tables.files.table_files import Table
 from decentralized.extras.tables.roles.column_roles import list_part_candidates
-from decentralized.storage import recorded_columns
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.notes import Note, NoteKind
 from decentralized.utils.wording import shortened
@@ -106,7 +105,10 @@ def label_rows(
     is_from_data_frame = sources[0].names is not None
     # Classes that a program passes as strings are sorted as Python sorts strings, with "10" before "9".
     is_in_text_order = is_from_data_frame and tables[0].types.get(label) == "text"
-    part_R = read_parts(sources, split=[column for column in columns if column.kind == "split"])[kept_R]
+    split = [column for column in columns if column.kind == "split"]
+    if not split:
+        notes += say_unused_split(sources, [name for name in tables[0].cells if name not in stated])
+    part_R = read_parts(sources, split)[kept_R]
     if "train" not in part_R:
         raise UsageError(f"table: no row of {where} with a label is for training: add such rows")
     if label_columns[0].kind == "classes":
@@ -118,8 +120,7 @@ def label_rows(
     features = [column.name for column in columns if column.kind in FEATURES]
     stated_features = [name for name in features if name in stated]
     class_R = pd.factorize(labels_R)[0] if label_columns[0].kind == "classes" else None
-    persons = recorded_columns.recall_persons(recorded)
-    related = relate_rows(tables, columns, content, kept_R, part_R, class_R, group, stated_features, persons)
+    related = relate_rows(tables, columns, content, kept_R, part_R, class_R, group, stated_features, recorded)
     digest_R, group_R = related.digest_R, related.group_R
     notes += related.notes
     has_given_test = "test" in part_R
@@ -139,7 +140,8 @@ def label_rows(
 
     # 5. Say which guessed features may be no inputs.
     guessed = [name for name in features if name not in stated]
-    person_columns = tuple(name for name in guessed if name in related.person_columns)
+    person_columns = tuple(name for name in guessed if name in related.persons.columns)
+    notes += [ask_about_names(name) for name in guessed if name in related.persons.unsure]
     other_names = [name for name in guessed if name not in person_columns]
     is_train_R = part_R == "train"  # a copy of cheap labels differs from the checked ones of held-out rows
     label_matches = _match_labels(content, other_names, kept_R[is_train_R], labels_R[is_train_R], task)
@@ -162,6 +164,15 @@ def label_rows(
         has_given_test=has_given_test,
         person_columns=person_columns,
         label_matches=label_matches,
+    )
+
+
+def ask_about_names(column: str) -> Note:
+    """Return the note that stops a new run whose input may be persons as well as products."""
+    return Note(
+        f"the column {shortened(column)} may name persons: if so, pass it as --group_column or --ignore_columns, and "
+        "otherwise as --category_columns",
+        NoteKind.UNCLEAR,
     )
 
 
@@ -205,13 +216,15 @@ def _find_owners(
     return None, (), []
 
 
-def check_split(sources: Sequence[Source], names: Iterable[str]) -> None:
+def say_unused_split(sources: Sequence[Source], names: Iterable[str]) -> list[Note]:
     """Name the cell for which one of these columns was not taken for the split."""
     sources = [source for source in sources if not source.part]
+    notes = []
     for name in list_part_candidates(names):
         cells = (cell for source in sources for cell in write_cells(source.table.cells[name]))
         places = (place for source in sources for place in source.name_rows())
-        check_part_cells(name, cells, places)
+        notes += say_unknown_part(name, cells, places)
+    return notes
 
 
 def read_parts(sources: Sequence[Source], split: Sequence[Column]) -> np.ndarray:

@@ -12,7 +12,7 @@ import pandas as pd
 
 from decentralized.data.core.file_search import listed
 from decentralized.data.labelling.cheap_labels import are_probabilities
-from decentralized.data.labelling.part_names import check_part_cells
+from decentralized.data.labelling.part_names import say_unknown_part
 from decentralized.data.labelling.sample_list import PART_COLUMNS, PARTS
 from decentralized.extras.annotations.annotation_columns import OF_EACH_ANNOTATOR, find_columns
 from decentralized.extras.annotations.missing_labels import list_missing_labels
@@ -65,16 +65,18 @@ def normalize_labels(labels: Sequence[str]) -> list[str]:
     return [values.get(label, "") for label in plain]
 
 
-def read_part_column(cells: pd.DataFrame, column: str | None, part: str, places: Sequence[str]) -> list[str]:
+def read_part_column(
+    cells: pd.DataFrame, column: str | None, part: str, places: Sequence[str], notes: list[str]
+) -> list[str]:
     """Return the part of each row: that of the table, or what its ``column`` says, in which an empty cell means train.
-    Name a mistyped cell for which there is no such column. ``places``: where each row lies."""
+    Add to the ``notes`` the cell for which there is no such column. ``places``: where each row lies."""
     if part:
         return [part] * len(cells)
     if column is not None:
         return [PARTS[cell.lower() or "train"] for cell in cells[column]]
     for name in cells:
         if plain_name(name) in PART_COLUMNS:
-            check_part_cells(name, cells[name], places)
+            notes += say_unknown_part(name, cells[name], places)
     return [""] * len(cells)
 
 

@@ -6,6 +6,7 @@ import shlex
 import pandas as pd
 import pytest
 
+from decentralized.utils.config.new_run import check_new_data
 from decentralized.utils.errors import UsageError
 from tests.data.exports import (
     COUNT,
@@ -160,3 +161,26 @@ def test_the_upload_paths_of_label_studio_name_files(tmp_path):
     ]  # fmt: skip
     save_records(folder / "project.json", tasks)
     assert list_labels(read(folder)) == dict(zip(NAMES, LABELS, strict=True))
+
+
+def save_parts(folder, val, test):
+    """Save 36 training images in class folders, and 12 in each of these folders. {} stands for the class."""
+    places = {"train": "train/{}", "val": val, "test": test}
+    rows = zip(SPLIT, LABELS, NAMES, strict=True)
+    return save_pictures(folder / "data", [f"{places[part].format(label)}/{name}" for part, label, name in rows])
+
+
+@pytest.mark.parametrize(("val", "test", "counts", "is_left_out"), [
+    ("val/{}", "test/images", (36, 0, 12), True), ("val/todo", "test/{}", (36, 0, 12), True),
+    ("val/cat", "test/Dog", (36, 12, 12), False),
+])  # fmt: skip
+def test_the_only_folder_of_a_part_is_left_out_unless_it_is_a_class(tmp_path, val, test, counts, is_left_out):
+    data = read(save_parts(tmp_path, val, test))
+    assert count_parts(data) == counts and list(data.task.names) == PETS
+    assert ("which is no class of the training" in said(data)) == is_left_out
+
+
+def test_an_owner_may_test_one_class_of_others_but_no_unsorted_images(tmp_path):
+    check_new_data(read(save_parts(tmp_path / "a", "val/{}", "test/fox"), may_have_one_class=True).notes)
+    with pytest.raises(UsageError, match="test folder 'images'"):
+        check_new_data(read(save_parts(tmp_path / "b", "val/{}", "test/images"), may_have_one_class=True).notes)

@@ -19,6 +19,7 @@ from PIL import Image
 
 from decentralized.data.dataset_loader import load_dataset
 from decentralized.data.recognition import recognize
+from decentralized.utils.config.new_run import check_new_data
 from decentralized.utils.errors import UsageError
 
 pytestmark = pytest.mark.numpy1  # also runs with NumPy 1
@@ -329,7 +330,8 @@ def test_cifar_is_found_from_above_from_within_and_under_another_name(cifar, loa
     name, folder, content, _ = cifar
     [inner] = folder.iterdir()
     for path in (folder.parent, inner, next(inner.iterdir())):
-        assert_holds(load(name, path), content)
+        assert_holds(data := load(name, path), content)
+        check_new_data(data.notes)
     renamed = inner.rename(folder / "batches")
     assert_holds(load(recognize(str(renamed)), renamed, download=True), content)
 
@@ -339,6 +341,15 @@ def test_svhn_is_found_from_above_and_by_its_file(svhn, load):
     assert_holds(load("svhn", folder.parent), content)
     file = folder / "train_32x32.mat"
     assert_holds(load(recognize(str(file)), file), content)
+
+
+def test_a_named_file_that_is_not_read_stops_a_new_run(svhn, cifar, load):
+    [batches] = cifar[1].iterdir()
+    for name, file in ("svhn", svhn[0] / "extra_32x32.mat"), (cifar[0], batches / "own_batch"):
+        file.write_bytes(b"other samples")
+        check_new_data(load(name, file.parent).notes)
+        with pytest.raises(UsageError, match=f"{file.name} is not read"):
+            check_new_data(load(name, file).notes)
 
 
 def test_a_packed_cifar_is_called_so(tmp_path, load):

@@ -79,6 +79,18 @@ def test_half_unpacked_tinyimagenet(tiny, load, gone):
     assert str(tiny / gone) in one_line(caught) and "--download" in one_line(caught)
 
 
+def test_without_its_list_of_classes_it_is_an_image_folder(tiny, load):
+    (tiny / "wnids.txt").unlink()
+    with pytest.raises(UsageError, match="--dataset_name imagefolder"):
+        load("tinyimagenet", tiny)
+    for file, wnid in zip(sorted(tiny.glob("val/images/*")), WNIDS, strict=True):
+        (tiny / "val" / wnid).mkdir()
+        file.rename(tiny / "val" / wnid / file.name)
+    (tiny / "val" / "val_annotations.txt").unlink()
+    [line] = load("imagefolder", tiny).skipped
+    assert line.startswith("4 files that are not images")
+
+
 def test_tinyimagenet_with_an_unknown_class(tiny, load):
     with open(tiny / "val" / "val_annotations.txt", "a") as file:
         file.write("val_0.JPEG\tn77\n")

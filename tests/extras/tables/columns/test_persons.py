@@ -7,6 +7,8 @@ import pytest
 from decentralized.data.core.holdout import validation_split
 from decentralized.extras.tables.columns.column_file import format_file
 from decentralized.extras.tables.columns.person_words import is_headed_as_person, is_spelled_as_person
+from decentralized.utils.config.new_run import check_new_data
+from decentralized.utils.errors import UsageError
 from tests.extras.tables.columns.made_up import get_kinds, has_note, make_people, read
 
 SYLLABLES = [first + second for first in ("Ko", "Vu", "Zi", "Ba", "Te", "Ny") for second in "dlmnprstvx"]
@@ -150,17 +152,30 @@ DRINKS = ["Flat White", "Iced Latte", "Green Tea", "Hot Chocolate", "Bloody Mary
 
 @pytest.mark.fast_cases(4)
 @pytest.mark.parametrize(("name", "cells"), [
-    ("name", DRINKS), ("sku", [f"AB{k:03}" for k in range(60)]), ("machine_id", range(60)), ("n_child", range(7)),
+    ("product", DRINKS), ("sku", [f"AB{k:03}" for k in range(60)]), ("machine_id", range(60)), ("n_child", range(7)),
     ("name", SYLLABLES), ("movieId", range(100, 160)), ("futime", range(1000, 1060)), ("no_of_guest", range(60)),
     ("passenger", range(7)), ("employee", range(1, 12)), ("study_id", range(3)),
-    ("name", ["Claw Hammer", "Wood Saw", "Tape Measure", "Spirit Level", "Hex Key", "Paint Brush"]),
     ("name", ["Claw hammer", "Wood saw", "Tape measure", "Spirit level", "Hex key", "Paint brush"]),
-    ("name", ["Oak Street", "Lake Park", "Old Town", "Port Road", "West End", "North Gate"]),
 ])  # fmt: skip
 def test_things_and_counts_are_no_persons_although_their_rows_are_alike(tmp_path, name, cells):
     visits = make_visits(name, np.resize(cells, 60))
     data = read(tmp_path, visits.assign(age=np.arange(300) % 47))
     assert get_kinds(data)[name] != "left out" and data.group_n is None and not has_note(data, "the same", "side")
+    check_new_data(data.notes)
+
+
+@pytest.mark.parametrize("cells", [DRINKS, UNKNOWN_NAMES], ids=["few", "many"])
+def test_the_user_decides_on_cells_that_only_look_like_full_names(tmp_path, cells):
+    visits = make_visits("name", np.resize(cells, 60))
+    with pytest.raises(UsageError, match="'name' may name persons.*--group_column.*--category_columns"):
+        check_new_data(read(tmp_path, visits).notes)
+    for flags in {"group_column": "name"}, {"ignore_columns": ("name",)}:
+        persons = read(tmp_path, visits, **flags)
+        check_new_data(persons.notes)
+        assert count_divided(persons, WHO % len(cells)) == 0
+    products = read(tmp_path, visits, category_columns=("name",))
+    check_new_data(products.notes)
+    assert get_kinds(products)["name"] == "category" and not has_note(products, "the same name")
 
 
 @pytest.mark.parametrize("name", ["subject", "patient_no", "guest_id"])
@@ -171,7 +186,7 @@ def test_small_numbers_are_persons_under_a_header_that_cannot_count(tmp_path, na
 
 @pytest.mark.fast_cases(2)
 @pytest.mark.parametrize(("name", "cells"), [
-    ("study_id", range(1000, 1060)), ("name", UNKNOWN_NAMES),
+    ("study_id", range(1000, 1060)),
     ("Nom", [", ".join(one.upper().split()) for one in UNKNOWN_NAMES]),
     ("StudyID", [f"S-{k:03}" for k in range(60)]), ("record_id", range(60)),
 ])  # fmt: skip
@@ -183,6 +198,7 @@ def test_rare_full_names_and_the_ids_of_a_study_are_persons(tmp_path, name, cell
 def test_few_rare_full_names_are_persons_if_each_has_one_age(tmp_path):
     data = read(tmp_path, make_visits("name", np.resize(UNKNOWN_NAMES[:20], 60)).assign(age=20 + WHO % 20))
     assert get_kinds(data)["name"] == "left out" and count_divided(data, WHO % 20) == 0
+    check_new_data(data.notes)
 
 
 def test_the_studies_of_one_patient_stay_together(tmp_path):

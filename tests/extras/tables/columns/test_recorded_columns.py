@@ -9,7 +9,7 @@ import pytest
 from decentralized.storage.formats import FORMAT
 from decentralized.utils.config.from_record import read_recorded
 from tests.extras.tables.columns.made_up import get_kinds, read
-from tests.extras.tables.columns.test_persons import DRINKS, list_parts
+from tests.extras.tables.columns.test_persons import DRINKS, UNKNOWN_NAMES, list_parts, make_visits
 
 COLUMNS = """column,kind,notation,unit,missing,example,remark
 name,category,,,,Flat White,names persons
@@ -33,7 +33,8 @@ def recall(folder, run_format):
 def test_only_an_older_run_keeps_the_deleted_guesses(tmp_path, run_format):
     draw = np.random.default_rng(0)
     size = draw.lognormal(5, 1.5, 140).round(1)
-    sales = pd.DataFrame({"name": DRINKS * 20, "earlier": draw.normal(size=140), "size": size, "label": 2 * size})
+    drinks = [drink.lower() for drink in DRINKS]
+    sales = pd.DataFrame({"name": drinks * 20, "earlier": draw.normal(size=140), "size": size, "label": 2 * size})
     sales = sales.assign(label=sales.label + sales.earlier, id=np.arange(140) % 10)
     sales = sales.assign(region=draw.choice(["EU", "AS", "NA"], 140))
     data = read(tmp_path, sales, owner_column="region", recorded_reading=recall(tmp_path, run_format))
@@ -42,3 +43,10 @@ def test_only_an_older_run_keeps_the_deleted_guesses(tmp_path, run_format):
     assert (get_kinds(data)["id"] == "number") == is_older
     assert (list_parts(data) == list_parts(read(tmp_path, sales, group_column="name"))) == is_older
     assert ("linear" not in data.reading) == ("NA" not in data.owners.names) == is_older
+
+
+@pytest.mark.parametrize(("count", "kind"), [(30, "category"), (31, "left out")])
+def test_an_older_run_keeps_what_the_number_of_full_names_has_decided(tmp_path, count, kind):
+    visits = make_visits("name", np.resize(UNKNOWN_NAMES[:count], 60))
+    data = read(tmp_path, visits, recorded_reading=recall(tmp_path, 20))
+    assert get_kinds(data)["name"] == kind and (data.group_n is None) == (kind == "category")
