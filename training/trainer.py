@@ -252,6 +252,8 @@ class Trainer:
         self.resumed = last_checkpoint is not None
         if last_checkpoint is not None:
             self._restore(last_checkpoint)
+        if self.lead and not self.is_finished:  # later ones are of no use, but would be kept instead of new ones
+            checkpoint.delete_after(self.run_dir / checkpoint.FOLDER, self.done)
 
     def _record(self) -> None:
         """Write the record of the run, where there is none yet."""

@@ -84,6 +84,21 @@ def test_the_best_state_survives_a_kill(tmp_path, whole, count):
 
 
 @pytest.mark.slow
+def test_a_damaged_best_round_is_replayed(tmp_path, whole):
+    """The two later checkpoints refer to it, so the run begins anew."""
+    flags = (*FLAGS, *NEVER, "--checkpoint_every", "1")
+    with pytest.MonkeyPatch.context() as patch, pytest.raises(Killed):
+        kill_in_round(patch, ALL)
+        train(tmp_path, *flags)
+    stored = checkpoint.stored(tmp_path / "run" / "stage1" / "checkpoints")
+    assert [checkpoint.round_of(path) for path in stored] == [BEST, ALL - 2, ALL - 1]
+    truncate(stored[0])
+    run_dir = train(tmp_path, *flags, "--resume")
+    assert_same_end(run_dir, whole)
+    assert summary(run_dir) == summary(whole) and metrics(run_dir) == metrics(whole)
+
+
+@pytest.mark.slow
 @pytest.mark.parametrize("damaged", [(), (BEST,)], ids=str)
 def test_a_kill_before_the_summary(tmp_path, monkeypatch, whole, damaged):
     """All rounds are made; the damage of a checkpoint costs rounds, and changes nothing."""
