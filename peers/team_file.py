@@ -25,7 +25,7 @@ from decentralized.storage.checked_json import Positive, Record
 from decentralized.storage.formats import FORMAT, check_format
 from decentralized.utils.args import Config
 from decentralized.utils.config.fields import marked
-from decentralized.utils.config.from_record import WORDS, recorded_fields
+from decentralized.utils.config.from_record import IMPORTS, WORDS, digest_imports, name_files, recorded_fields
 from decentralized.utils.config.idle_flags import check_given
 from decentralized.utils.config.new_run import check_new_run
 from decentralized.utils.config.parser import make_config
@@ -199,7 +199,7 @@ def make_next_team(
     if secure_aggregation is None and old.terms.secure_aggregation is False:
         secure_aggregation = False
     flags, files = record_flags(given)
-    kept_files = {name: digest for name, digest in old.terms.files.items() if name not in given}
+    kept_files = {name: digest for name, digest in old.terms.files.items() if name.partition(IMPORTS)[0] not in given}
     terms = dataclasses.replace(
         old.terms,
         format=FORMAT,
@@ -247,7 +247,11 @@ def record_flags(given: Mapping[str, Any]) -> tuple[dict[str, Any], dict[str, st
     check_flags(given)
     paths = {name: file_of(value) if is_own(value) else Path(value) for name, value in list_files(given).items()}
     flags = {**given, **{name: short(given[name]) for name in paths}}
-    return flags, {name: digest_file(file, name) for name, file in paths.items()}
+    digests = {name: digest_file(file, name) for name, file in paths.items()}
+    for name, file in paths.items():
+        if is_own(given[name]):
+            digests |= digest_imports(name, file)
+    return flags, digests
 
 
 def write_team_file(path: Path, cards: Sequence[Card], terms: Terms, given: Mapping[str, Any]) -> Team:
@@ -454,6 +458,17 @@ def digest_file(path: Path, flag: str) -> str:
     return hashlib.sha256(data).hexdigest()
 
 
+def check_imports(team: Team, flag: str, path: Path) -> None:
+    """Raise UsageError where a user's code imports other modules from its folder than the team file says."""
+    digests = digest_imports(flag, path)
+    for key, agreed in team.terms.files.items():
+        if key.startswith(flag + IMPORTS) and digests.get(key) != agreed:
+            raise UsageError(
+                f"{name_files([key])} is missing beside {path}, or is not the one that the team agreed on: get it from "
+                "its maker."
+            )
+
+
 def configure_owner(team: Team, code: Sequence[str], folder: Path | None = None, **own_flags: Any) -> Config:
     """Return the configuration of an owner: the team's flags, its own, and the defaults for its data. Files lie beside
     the team file; ``code`` names the functions that may run. Raise UsageError where a digest differs."""
@@ -469,6 +484,7 @@ def configure_owner(team: Team, code: Sequence[str], folder: Path | None = None,
                 f"{path} is missing, or is not the file that the team agreed on for --{name}: get it from its maker."
             )
         if is_own(value):
+            check_imports(team, name, path)
             allow(named[value])
         flags[name] = named[value] if is_own(value) else str(path)
     fixed = {"num_workers": len(team.cards), "partition": "natural", "engine": "threads"}

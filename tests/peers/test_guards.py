@@ -115,6 +115,19 @@ def test_the_file_runs_no_code_and_names_no_place(cards, tmp_path):
     assert not (tmp_path / "ran").exists()
 
 
+def test_owners_agree_on_what_their_code_imports(cards, tmp_path):
+    (tmp_path / "net.py").write_text("def build(outputs, shape):\n    import team_blocks\n")
+    (tmp_path / "team_blocks.py").write_text("WIDTH = 4\n")
+    assert main(f"team {cards} --model net.py:build") == 0
+    team = read_team(tmp_path / "team.json")
+    assert configure_owner(team, ["net.py:build"]).model == "net.py:build"
+    (tmp_path / "team_blocks.py").write_text("WIDTH = 8\n")
+    with pytest.raises(UsageError, match="the module team_blocks that --model imports is missing beside"):
+        configure_owner(team, ["net.py:build"])
+    assert main("next team.json --model net.py:build --out second.json") == 0
+    assert configure_owner(read_team(tmp_path / "second.json"), ["net.py:build"]).model == "net.py:build"
+
+
 def test_an_owner_listens_only_where_it_has_said(cards, tmp_path, capsys):
     assert main(f"team {cards}") == 0
     path = tmp_path / "team.json"

@@ -50,14 +50,23 @@ def file_digests(config: Config) -> dict[str, str]:
     code imports from its folder is listed as 'FLAG imports MODULE'."""
     names = [name for name in marked(type(config), "file") if name != "topology_file" or config.mode == "file"]
     paths = {name: getattr(config, name) for name in names}
+    imports: dict[str, str] = {}
     for name, value in vars(config).items():
         if is_own(value) and name not in AFTER_STAGE_1:
             paths[name] = file_of(value)
-            paths |= {name + IMPORTS + module: file for module, file in find_local_imports(paths[name]).items()}
-    return {
+            imports |= digest_imports(name, paths[name])
+    return imports | {
         name: hashlib.sha256(read_bytes(path, f"--{name}")).hexdigest()
         for name, path in paths.items()
         if path and Path(path).is_file()
+    }
+
+
+def digest_imports(flag: str, path: Path) -> dict[str, str]:
+    """Return the SHA-256 of what the code of a flag imports from its folder, by 'FLAG imports MODULE'."""
+    return {
+        flag + IMPORTS + module: hashlib.sha256(read_bytes(file, f"--{flag}")).hexdigest()
+        for module, file in find_local_imports(path).items()
     }
 
 
