@@ -69,6 +69,7 @@ def differentiate_run(
     ``unfinished`` keeps how far this is, and continues from there."""
     if (found_n := trajectory.differentiate_solution(gradient_ND)) is not None:
         return found_n
+    trajectory.check_adjoint()
     adjoint, stop = Adjoint.from_gradient(gradient_ND, trajectory.state_size), trajectory.num_steps
     shape = *gradient_ND.shape[:-2], len(trajectory.worker_of_n)
     slopes_n = torch.zeros(shape, dtype=torch.float64, device=gradient_ND.device)
@@ -170,6 +171,7 @@ class Edges:
 
 def score_edges(trajectory: Trajectory, target: str = "nodes", progress: Progress = ignored) -> Edges:
     """Return the scores of all edges in every round. ``progress`` gets :func:`count_ticks` in all."""
+    trajectory.check_adjoint()
     _, gradient_ND = compute_objective(trajectory, trajectory.final(), target)
     adjoint, rounds = Adjoint.from_gradient(gradient_ND, trajectory.state_size), []
     N, P = trajectory.num_workers, trajectory.P

@@ -190,6 +190,9 @@ class Trajectory(Protocol):
         """Return the mean validation loss [R] of each row in evaluation mode, and its gradient [R, D]: fresh tensors
         that the caller may overwrite. (For one row and Q objectives: [1, Q] and [Q, 1, D].)"""
 
+    def check_adjoint(self) -> None:
+        """Raise ``WrongScores`` where :mod:`attribution.adjoint` differentiates another step than the workers make."""
+
     def step_adjoint(self, t: int, rows_ND: Tensor, rho_NP: Tensor, statistics_NS: Tensor) -> StepAdjoint:
         """Return the :class:`StepAdjoint` for the adjoints of the gradient and of the updated statistics. The caller
         may overwrite ``rho_NP`` afterwards."""

@@ -20,6 +20,7 @@ from decentralized.training.core.prepared_job import Job
 from decentralized.training.core.run_identity import list_changed_settings
 from decentralized.training.setup.build import build
 from decentralized.training.storage.resolve import find_pruning_folder
+from decentralized.training.storage.same_run import has_other_step
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.digest import digest_json
 from decentralized.utils.errors import UsageError
@@ -73,9 +74,11 @@ def find_same_run(config: PruningConfig, runs: dict[str, list[Path]]) -> Path | 
 
 
 def is_same_run(run: RunFolder, config: PruningConfig, job: Job) -> bool:
-    """Return whether a run has this format and the data of a job, and no pruning that stands in the way."""
+    """Return whether a run has this format, a job's data and step, and no pruning that stands in the way."""
     record = read_run_config(run.stage1.config_path)
     if is_older(record) or record["identity"].get("digest") != job.identity["digest"]:
+        return False
+    if has_other_step(record, job.optimizer):
         return False
     if record["config"].get("ledger") or (run.stage1.is_finished and not any(run.stage1.checkpoints_path.glob("*"))):
         return False

@@ -106,6 +106,7 @@ def worth(world: World, seed: int, visits: Sequence[int]) -> np.ndarray:
     """-dF/dw [H, N] of the walk that starts from this seed: what a visit of each node at each hop would lower the final
     validation loss by, to first order."""
     trajectory = RecordedRun(walk_as_run(world.job, seed, visits), len(visits))
+    trajectory.check_adjoint()
     _, gradient_ND = compute_objective(trajectory, trajectory.final(), "consensus")
     adjoint = Adjoint.from_gradient(gradient_ND, trajectory.state_size)
     sizes_N, worth_HN = trajectory.shard_sizes_N, np.zeros((len(visits), world.num_nodes))

@@ -27,6 +27,7 @@ from decentralized.attribution.trajectory import AdamStep, LastLayer, Sent, Step
 from decentralized.data.core.batches import Samples
 from decentralized.networks import head
 from decentralized.networks.own_outputs import scale_head
+from decentralized.scoring.adjoint_check import check_adjoint
 from decentralized.scoring.training_draw import draw_training_samples
 from decentralized.storage.tensor_files import Unfinished
 from decentralized.training.core.final_pass import attach_network, compute_pass, load_pass
@@ -474,6 +475,10 @@ class RecordedRun:
         """Estimate the gradient [1, D] of all workers' training loss, from so many samples that ``key`` draws."""
         ids = draw_training_samples(self.job, size, key)
         return self.derivatives.validation_gradient(row_1D, self.job.trained_samples, ids)[1]
+
+    def check_adjoint(self) -> None:
+        """Raise :class:`WrongScores` where the adjoint is that of another step."""
+        self.job.once("adjoint check", partial(check_adjoint, self.job.optimizer))
 
     def step_adjoint(self, t: int, rows_ND: Tensor, rho_NP: Tensor, statistics_NS: Tensor) -> StepAdjoint:
         """The transposed derivative of local step t."""

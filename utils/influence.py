@@ -346,6 +346,7 @@ def propagate_gradients(
     gradient_ND = compute_gradient(len(states) - 1)
     adjoint = Adjoint(gradient_ND, gradient_ND.new_zeros(()).expand(*gradient_ND.shape[:-1], trajectory.state_size))
     for s in range(len(states) - 2, 0, -1):  # only for more than one hop
+        trajectory.check_adjoint()
         adjoint = backpropagate_step(trajectory, t + s, states[s], adjoint)[0]
         adjoint.rows_ND += compute_gradient(s)
     rho_NP = compute_gradient_adjoint(trajectory, t, adjoint)[1]  # -lr times the transposed W times the adjoint

@@ -153,11 +153,13 @@ def check_second_derivatives(trajectory: Trajectory, rows_HD: Tensor, pool: Pool
     rho_HP, statistics_HS = torch.zeros_like(rows_HD).tensor_split([trajectory.P], 1)
     is_wrong = False
     try:
+        trajectory.check_adjoint()
         trajectory.step_adjoint(trajectory.num_steps - 1, rows_HD, rho_HP, statistics_HS)
     except WrongScores:
         is_wrong = True
     if pool.count([[int(is_wrong)] for _ in pool.here])[0]:
-        raise TeamRefusal(f"{NO_SCORES}, because the second derivatives of this network are wrong: {USE_IF}")
+        reason = "the second derivatives of this network are wrong, or the training step was changed"
+        raise TeamRefusal(f"{NO_SCORES}, because {reason}: {USE_IF}")
 
 
 def differentiate_objective(

@@ -79,6 +79,7 @@ from decentralized.utils.registry import NETWORKS, call_extra, find_built_in
 from decentralized.utils.user_code import is_own
 from decentralized.workers.engines.row_layout import shell
 from decentralized.workers.parallel import distributed
+from decentralized.workers.step_probe import probe_step
 from decentralized.workers.tuning import splits
 
 
@@ -482,6 +483,7 @@ def describe(job: Job) -> dict[str, Any]:
     task = job.dataset.task
     record = {"format": FORMAT, "config": job.config.to_json(), "execution": job.execution.to_json(), **provenance()}
     record["no_derivative"] = find_derivative_obstacle(job.config)
+    record["step_probe"] = probe_step(job.optimizer)
     record["task"] = {**task.record(), "metrics": [vars(metric) for metric in task.metrics]}
     record["work"] = {"samples": len(job.train_ids), "sample_products": job.sample_products}
     if job.published:

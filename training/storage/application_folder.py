@@ -22,9 +22,10 @@ from decentralized.storage.provenance import provenance
 from decentralized.storage.run_files import read_record, write_json
 from decentralized.storage.upgrade import has_full_last_round, is_older, read_run_config, upgrade_record
 from decentralized.training.core.run_identity import Identity, announce_older_record
+from decentralized.training.setup.execution import make_optimizer
 from decentralized.training.storage.resolve import resolve_config
 from decentralized.training.storage.run_folder import find_run_folder, lock_run_folder
-from decentralized.training.storage.same_run import CannotGoOn, find_difference, is_trained_alike
+from decentralized.training.storage.same_run import CannotGoOn, check_same_step, find_difference, is_trained_alike
 from decentralized.training.storage.stored_run import check_same_data, compare_settings, is_continued
 from decentralized.utils.args import Config
 from decentralized.utils.config.from_record import IMPORTS
@@ -34,6 +35,7 @@ from decentralized.utils.process.command import explain_interrupt
 from decentralized.utils.process.pending_results import ResultsMissing, run_each
 from decentralized.utils.process.progress import within
 from decentralized.utils.process.shell_words import quote_word
+from decentralized.workers.step_probe import probe_step
 
 C = TypeVar("C", bound=Config)
 R = TypeVar("R")
@@ -101,10 +103,12 @@ def begin_results(
         record = read_run_config(RunFolder(folder).config_path)
         if not has_whole_rounds and has_full_last_round(record):
             raise refuse_older_results(folder, "this version ends the last round at --epochs")
+        check_same_step(folder, record, make_optimizer(config), script=f"-m {config.application}")
         return match_results(folder, identity)
     announce_older_record(config)
     folder.mkdir(parents=True, exist_ok=True)
     record = {"format": FORMAT, "config": config.to_json(), "identity": identity, **provenance()}
+    record["step_probe"] = probe_step(make_optimizer(config))
     write_json(RunFolder(folder).config_path, record)
     return identity
 

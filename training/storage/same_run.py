@@ -1,7 +1,8 @@
 """The gate: decide whether a job may continue or score the run in a folder.
 
-Every run needs the data and the settings that it began with. This version may read or train the run of an older one
-differently. So before such a run goes on, it is replayed up to its last checkpoint, which the replay must reach.
+Every run needs the data, the settings and the step that it began with. This version may read or train the run of an
+older one differently. So before such a run goes on, it is replayed up to its last checkpoint, which the replay must
+reach.
 
     results/<run_name>/stage1/replay.json    says that the replay has agreed, so that it is made only once
 
@@ -40,7 +41,9 @@ from decentralized.utils.errors import UsageError
 from decentralized.utils.process.progress import bar, say_once
 from decentralized.utils.process.shell_words import quote_word
 from decentralized.workers.evaluation import evaluate_rows, evenly_spread
+from decentralized.workers.optimizers import Optimizer
 from decentralized.workers.parallel import distributed
+from decentralized.workers.step_probe import is_same_result, probe_step
 
 # Relative to the norm of a worker's parameters. Among the archived runs, rounding moves a replay by at most 2e-7, and
 # other arithmetic by at least 7e-3.
@@ -56,7 +59,7 @@ class CannotGoOn(UsageError):
 
 
 def check_same_run(run_dir: Path, job: Job) -> None:
-    """Raise :class:`UsageError` where the run in a folder was made from other data or settings than the job.
+    """Raise :class:`UsageError` where the run in a folder was made from other data or settings, or by another step.
 
     The job of an older run takes its stored identity, which its checkpoints and scores name. This version's own digest
     of the same settings may differ, since it leaves out other defaults."""
@@ -68,6 +71,7 @@ def match_identity(run_dir: Path, job: Job) -> dict[str, Any]:
     record = read_run_record(run_dir)
     if not is_older(record):
         check_same_data(run_dir, job.identity)
+        check_same_step(run_dir, record, job.optimizer)
         return job.identity
     compare_settings(job.config, run_dir, record)
     if "identity" not in record:
@@ -76,6 +80,25 @@ def match_identity(run_dir: Path, job: Job) -> dict[str, Any]:
         reason = f"its files have changed, or this version reads them differently ({difference})"
         raise refuse_older_run(run_dir, reason)
     return {**record["identity"], "files": job.identity["files"]}
+
+
+def has_other_step(record: Mapping[str, Any], optimizer: Optimizer) -> bool:
+    """Return whether the step computes something else than when a run began. False if its record does not tell."""
+    stored = record.get("step_probe")
+    is_known = isinstance(stored, list) and all(isinstance(number, float) for number in stored)
+    return is_known and not is_same_result(record["step_probe"], probe_step(optimizer))
+
+
+def check_same_step(run_dir: Path, record: Mapping[str, Any], optimizer: Optimizer, script: str = "main.py") -> None:
+    """Raise :class:`UsageError` where the step has changed. ``script``: what repeats the run."""
+    if not has_other_step(record, optimizer):
+        return
+    again = f"train it again by python {script} --config {quote_word(RunFolder(run_dir).config_path)} --run_name NEW"
+    if "team" in record:
+        again = "make a new team file with 'next'"
+    raise UsageError(
+        f"the training step or its loss has changed since the run {run_dir} was started: undo that change, or {again}."
+    )
 
 
 def find_difference(then: dict[str, Any], now: dict[str, Any]) -> str | None:

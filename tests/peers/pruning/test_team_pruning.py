@@ -267,7 +267,7 @@ def test_a_begun_pruning_comes_first_and_a_cleaned_run_has_none(team):
 @pytest.mark.parametrize("reason", ["impossible", "second derivatives"])
 def test_all_owners_refuse_wrong_scores_and_can_still_prune(team, monkeypatch, reason):
     def refuse_at_one_owner(derivatives, *arguments):
-        if derivatives.fleet.post.me == 1:
+        if derivatives.fleet.owned.start == 1:
             raise WrongScores("they differ")
         return trusted(derivatives, *arguments)
 
