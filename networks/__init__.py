@@ -31,7 +31,7 @@ from decentralized.networks.fine_tuning import (
     keep_published_stem,
 )
 from decentralized.networks.frozen_parts import fix_evaluating_layers, fix_statistics, share_frozen_parts
-from decentralized.networks.kernels import guard_narrow_strided_layers
+from decentralized.networks.kernels import guard_narrow_strided_layers, stop_compiling
 from decentralized.networks.local_batch_norm import stop_synchronizing
 from decentralized.networks.model_files import read_model_file, write_model_file
 from decentralized.networks.own_forms import EMBEDDINGS, arrange_inputs, check_one_input, complete_outputs, restore_form
@@ -148,6 +148,7 @@ def load_model(
             raise UsageError(f"{name} has no parameters, so there is nothing to train: end it with an nn.Linear.")
         if is_of_user(NETWORKS, str(name)):
             fix_evaluating_layers(model)
+            stop_compiling()
         whole = model if form is None else restore_form(model, form)
         if any(is_lazy(tensor) for tensor in model.parameters()):
             give_sizes(name, whole, shape if form is None else input_shape)

@@ -17,6 +17,7 @@ same network keep cuDNN; one thread uses a GPU. On a CPU they are set around a w
 from __future__ import annotations
 
 import contextlib
+import sys
 import threading
 import warnings
 from collections.abc import Callable, Iterator
@@ -26,6 +27,8 @@ from typing import Any
 import torch
 from torch import nn
 from torch.nn.attention import SDPBackend, sdpa_kernel
+
+from decentralized.utils.process.command import undo_at_end
 
 
 def attention_without_fused_kernels() -> AbstractContextManager[Any]:
@@ -48,6 +51,15 @@ def differentiable_kernels(model: nn.Module) -> Iterator[None]:
                 warnings.filterwarnings("ignore", "TF32 acceleration")
                 switches.enter_context(torch.backends.mkldnn.flags(enabled=False))
         yield
+
+
+def stop_compiling() -> None:
+    """Run compiled parts as they are written, until the command ends. Each worker and each derivative calls them with
+    other kinds of tensors, which the compiler would refuse or compile anew."""
+    if "torch._dynamo" in sys.modules:  # or nothing is compiled, and the import takes seconds
+        stance = ExitStack()
+        stance.enter_context(torch.compiler.set_stance("force_eager"))
+        undo_at_end(stance.close)
 
 
 def list_narrow_strided_layers(model: nn.Module) -> list[nn.Conv2d]:

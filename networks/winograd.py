@@ -23,6 +23,7 @@ import numpy as np
 import torch
 from scipy import sparse
 from torch import Tensor, nn
+from torch._C import _functorch
 from torch.nn.grad import conv2d_input, conv2d_weight
 
 # Where the polynomials are evaluated. Symmetric points make the transforms sparse, and these round the least.
@@ -186,7 +187,8 @@ class Winograd(torch.autograd.Function):
         if gradient is None:
             return None, None, None
         images, filters = ctx.saved_tensors
-        if torch.is_grad_enabled():  # a second derivative follows, which PyTorch's own gradients have
+        is_batched = _functorch.is_legacy_batchedtensor(gradient) or _functorch.is_batchedtensor(gradient)
+        if is_batched or torch.is_grad_enabled():  # only PyTorch's own gradients can be batched or differentiated
             of_images = conv2d_input(images.shape, filters, gradient, padding=1)
             return of_images, conv2d_weight(images, filters.shape, gradient, padding=1), None
         return *differentiate(gradient, images.detach(), filters.detach(), ctx.plan, ctx.needs_input_grad[:2]), None

@@ -94,12 +94,24 @@ def _is_lazy(network: nn.Module) -> bool:
     return any(map(nn.parameter.is_lazy, network.parameters()))
 
 
+def copy_with_hooks(network: nn.Module) -> nn.Module:
+    """Return a copy whose parameters keep their hooks, so that a new run notices these. A deep copy has none."""
+    copied = copy_network(type(network).__name__, network)
+    for original, parameter in zip(network.parameters(), copied.parameters(), strict=True):
+        if original.requires_grad:
+            for hook in (original._backward_hooks or {}).values():
+                parameter.register_hook(hook)
+            for hook in (original._post_accumulate_grad_hooks or {}).values():
+                parameter.register_post_accumulate_grad_hook(hook)
+    return copied
+
+
 def _register_module(name: str, network: nn.Module) -> None:
-    start = copy_network(type(network).__name__, network).cpu()  # training changes neither of the two
+    start = copy_with_hooks(network).cpu()  # training changes neither of the two
     if isinstance(start, Model):  # of another run: runs normalize samples themselves, as its meaning says
 
         def continue_training(outputs: int, shape: tuple[int, ...]) -> nn.Module:
-            network = copy.deepcopy(start.network)
+            network = copy_with_hooks(start.network)
             if outputs != start.task.num_outputs and start.task.kind != "language":
                 if hasattr(network, "own_output_shape"):
                     raise UsageError(f"the model returns one number for a sample, but the data need {outputs} outputs.")
@@ -109,7 +121,7 @@ def _register_module(name: str, network: nn.Module) -> None:
         vars(continue_training).update(takes="anything", learns=start.task.kind, meaning=start.meaning)
         register_entry(NETWORKS, name, continue_training)
     else:
-        _register_function(name, partial(copy.deepcopy, start))
+        _register_function(name, partial(copy_with_hooks, start))
     NETWORKS[name].start = start  # type: ignore[attr-defined]
 
 

@@ -187,6 +187,17 @@ def test_a_user_gets_an_ordinary_network(calls, tmp_path):
     assert winograd.choose_convolution not in hooks
 
 
+def test_a_batch_of_gradients_passes_backwards():
+    images, layer = draw(16, 64, 8, 8), use_winograd(nn.Conv2d(64, 64, 3, padding=1, bias=False))
+    outputs, plain = layer(images), F.conv2d(images, layer.weight, padding=1)
+    assert "Winograd" in outputs.grad_fn.name()
+    gradients = torch.stack([plain.detach(), images.detach()])
+    found, expected = (
+        torch.autograd.grad(one, [images, layer.weight], gradients, is_grads_batched=True) for one in (outputs, plain)
+    )
+    torch.testing.assert_close(found, expected, rtol=1e-4, atol=1e-3)
+
+
 def test_a_layer_follows_its_present_settings_and_keeps_a_function_of_the_user():
     images, layer = draw(32, 64, 8, 8), use_winograd(nn.Conv2d(64, 64, 3, padding=1, bias=False))
     for size in (1, 2, 1):

@@ -14,9 +14,9 @@ from torch import nn
 from decentralized.data.core.batches import Batches, Samples
 from decentralized.networks import winograd
 from decentralized.networks.kernels import list_narrow_strided_layers
-from decentralized.networks.trial_pass import CHECKPOINTED
 from decentralized.training.core.prepared_job import Execution, Job
 from decentralized.training.protocols import load_protocol
+from decentralized.training.setup.plain_pass import check_plain_training, choose_safe_speed_ups
 from decentralized.utils.args import Config
 from decentralized.utils.errors import UsageError, name_flag
 from decentralized.utils.process.command import undo_at_end
@@ -27,7 +27,7 @@ from decentralized.workers.derivatives import count_small_piece
 from decentralized.workers.engines.engine import IN_PARTS, Engine, cuts_batches
 from decentralized.workers.optimizers import Optimizer
 from decentralized.workers.parallel import distributed
-from decentralized.workers.tuning import adapt_engine, batch_parts, choose_execution, find_failure, splits
+from decentralized.workers.tuning import adapt_engine, batch_parts, choose_execution, splits
 
 BATCHES_A_PASS = 4  # a large shard's batch takes at most the memory of so many batches of --batch_size
 OLD_GPU_ADVICE = "An old card or driver needs a PyTorch that is built for an older CUDA"
@@ -137,8 +137,9 @@ def choose_layout(config: Config, model: nn.Module) -> bool | None:
 
 def choose_new_execution(config: Config, model: nn.Module, samples: Samples, batches: Batches) -> Execution:
     """Return how a run that begins now is executed. Rank 0 decides for all processes."""
-    if is_of_user(NETWORKS, config.model):
-        check_lent_weights(config, model, samples)
+    is_users = is_of_user(NETWORKS, config.model)
+    if is_users:
+        check_plain_training(config.model, model, samples, batches)
     device = find_device(config.device)
     threads = count_threads(config, device)
     processes = 1 if device.type == "cuda" else int(os.environ.get("LOCAL_WORLD_SIZE", "1"))
@@ -153,22 +154,14 @@ def choose_new_execution(config: Config, model: nn.Module, samples: Samples, bat
     parts = choose_batch_parts(config, model, samples, batches, engine, threads * processes)
     largest_pass = max(BATCHES_A_PASS * config.batch_size, count_small_piece(samples))
     is_winograd = distributed.share_json(channels_last and choose_winograd(config, model, device))
-    return Execution(
+    execution = Execution(
         name_device(device), engine, threads, channels_last, parts, largest_pass=largest_pass, winograd=is_winograd,
         skips_whitening=True,
     )  # fmt: skip
-
-
-def check_lent_weights(config: Config, model: nn.Module, samples: Samples) -> None:
-    """Refuse a network that needs its own parameters. A step lends it those of a worker, for the forward pass only."""
-    if hooked := [name for name, parameter in model.named_parameters() if parameter._backward_hooks]:
-        raise UsageError(
-            f"{config.model}: the parameter {hooked[0]} has a hook on its gradient, which the workers' steps would not "
-            "call: register it on a tensor in the forward pass, as on self.weight * 1."
-        )
-    reason = find_failure(model, samples, "loop") or ""
-    if "meta" in reason or "use_reentrant" in reason:  # PyTorch has no types for these errors
-        raise UsageError(f"{config.model} {CHECKPOINTED}.")
+    if not is_users or config.stages > 1:  # the parts of a pipeline are no mere speed-up
+        return execution
+    kept = distributed.run_on_rank_0(lambda: choose_safe_speed_ups(config.model, model, samples, batches, execution))
+    return replace(execution, **kept)
 
 
 def choose_winograd(config: Config, model: nn.Module, device: torch.device) -> bool:
