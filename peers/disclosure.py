@@ -188,7 +188,7 @@ def list_masked_items(config: Config, own: OwnSamples, team: Team) -> list[str]:
     elif own.arrays.pictures:
         items.append("histograms of pixels")
     if config.ends_at_best:
-        items.append("the loss and hits on your validation samples at some rounds, to find the best one")
+        items.append("the loss on your validation samples at some rounds, to find the best one")
     items.append("the result on your test samples")
     if own.arrays.task.one_class:
         items.append("how many held-out samples of each class you have, and how many of them the model recognizes")

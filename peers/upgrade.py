@@ -42,6 +42,7 @@ FIRST_WITH_REMEDIES = 19
 FIRST_ALIKE = 18  # from this format on, --amp and the sums of prunings are as in this version
 FIRST_WITH_OWN_STATISTICS = 20  # it also added two exchanges, and changed the defaults that recall_defaults lists
 FIRST_WITH_LEARNING = 21  # from this format on, triage reads the learning record, and its test has a temperature
+FIRST_WITHOUT_HITS = 21  # in the search for the best round
 LAST_WITH_RULES = 18  # up to this format, the reading of tables and texts named the format
 WARNING = "warning: "
 CHANGED_DEFAULTS = (
@@ -134,6 +135,11 @@ def is_older_team(team_format: int) -> bool:
 def has_further_exchanges(team_format: int) -> bool:
     """Return whether the owners agree on a regression's linear features, and count missing second derivatives."""
     return team_format >= FIRST_WITH_OWN_STATISTICS
+
+
+def count_validation_sums(team_format: int) -> int:
+    """Return the numbers that a journal has for each round of the search for the best one. The first is the loss."""
+    return 1 if team_format >= FIRST_WITHOUT_HITS else 2
 
 
 def sums_further_checks(team_format: int) -> bool:

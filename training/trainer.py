@@ -121,7 +121,6 @@ class Trainer:
         self.resumed = False
         self.stopped = False
         self._best_kept = 0  # the best round of the newest checkpoint
-        self._best_accuracy = 0.0  # on the validation samples, in the best round
         self._saved = 0  # the round of the newest checkpoint that is on the disk
         self._before: dict[str, Tensor] = {}  # the state before the round that is evaluated next, where it is needed
         self._losses = []
@@ -202,17 +201,16 @@ class Trainer:
             observer.evaluation(line)
         self._losses = []
         if self.done > 0 and self.seeks_best:
-            self._note_best_round(*self.participants.share([of_result["loss"], of_result.get("accuracy", 0.0)]))
+            self._note_best_round(self.participants.share(of_result["loss"]))
 
-    def _note_best_round(self, loss: float, accuracy: float) -> None:
+    def _note_best_round(self, loss: float) -> None:
         """Decide whether this round is the best one so far, and whether ``--patience`` stops the run."""
+        if self.config.ends_at_best and not best_round.is_candidate(self.done, self.stop_after):
+            return
         self.stopped = self.stopping.update(loss, self.done)
         if self.config.ends_at_best and self.done == self.stop_after and self.stopping.best is not None:
-            best = best_round.Validation(self.stopping.best, self._best_accuracy)
-            if not best_round.is_worth_returning(best, best_round.Validation(loss, accuracy), len(self.job.val_ids)):
+            if not best_round.is_worth_returning(self.stopping.best, loss):
                 self.stopping.best, self.stopping.best_round = loss, self.done
-        if self.stopping.best_round == self.done:
-            self._best_accuracy = accuracy
 
     def train(self) -> dict[str, Any]:
         """Train the whole run, and return its summary."""
@@ -273,7 +271,6 @@ class Trainer:
         self.job.decisions.update(state.get("decisions", {}))
         if self.seeks_best:  # a run that got more epochs may have ceased to
             self.stopping.load_state_dict(state["early_stopping"])
-            self._best_accuracy = state.get("best_accuracy", 0.0)
         self._best_kept = self.stopping.best_round
         if BEST_ROUND in self.job.decisions and not self.is_finished:  # it had ended there, and got more epochs
             best_round.restore_state_before(self.fleet, stored)
@@ -404,7 +401,6 @@ class Trainer:
             "losses": self._losses,
             "isolated": sorted(self.fleet.isolated),
             "early_stopping": self.stopping.state_dict(),
-            "best_accuracy": self._best_accuracy,
             "decisions": self.job.decisions,
             **self.participants.record_state(),
         }

@@ -370,8 +370,9 @@ class ScheduleFlags:
         check=NOT_NEGATIVE, when=STOPS,
     )
     keep_best: bool = flag(
-        False, help="train all epochs, then return to the round with the lowest validation loss if the last round is "
-        "clearly worse (default: on for a table without --epochs or --patience)", when=(STEPS, MAY_RETURN),
+        False, help="train all epochs, then return to the round with the lowest validation loss after the first "
+        "quarter, if the last round is clearly worse (default: on for a table without --epochs or --patience)",
+        when=(STEPS, MAY_RETURN),
     )
 
     def check_together(self: Any) -> None:

@@ -17,7 +17,8 @@ from torch import Tensor
 from decentralized.peers.exchange.pools import Pool
 from decentralized.peers.exchange.post import FINISH
 from decentralized.peers.learning.team_job import TeamJob
-from decentralized.training.measuring.best_round import Validation, is_worth_returning
+from decentralized.peers.upgrade import count_validation_sums
+from decentralized.training.measuring.best_round import is_candidate, is_worth_returning
 from decentralized.training.protocols import load_protocol
 from decentralized.training.storage import checkpoint, stored_learning
 from decentralized.training.trainer import Trainer
@@ -33,7 +34,7 @@ def enter_final_exchanges(job: TeamJob, pool: Pool) -> None:
 
 
 def list_candidates(job: TeamJob) -> list[int]:
-    """Return the rounds among which the team chooses: those with a stored state, and the last one."""
+    """Return the rounds that the team measures: those with a stored state, and the last one."""
     if not job.config.ends_at_best:
         return []
     rounds = load_protocol(job.config).rounds(job)
@@ -42,24 +43,20 @@ def list_candidates(job: TeamJob) -> list[int]:
 
 
 def sum_validation(job: TeamJob, rows_HD: Tensor) -> np.ndarray:
-    """Return the loss and the hits [H, 2] of each owner's model, summed over its own validation samples."""
+    """Return the loss [H] of each owner's model, summed over its own validation samples."""
     sums = []
     for share, row_1D in zip(job.shares, rows_HD.split(1), strict=True):
         results = evaluate_rows(job.engine, row_1D, job.samples, share.val_ids)
-        count = len(share.val_ids)
-        hits = round(count * results["accuracy"].item()) if "accuracy" in results else 0
-        sums.append([np.fmin(count * results["loss"].item(), WORST_LOSS), hits])
+        sums.append(np.fmin(len(share.val_ids) * results["loss"].item(), WORST_LOSS))
     return np.array(sums)
 
 
 def agree_on_round(job: TeamJob, sums: Sequence[np.ndarray], pool: Pool) -> int:
     """Return the round that the team ends with. ``sums``: of :func:`sum_validation`, for each candidate."""
-    sums_HC2 = np.stack(sums, axis=1)
-    samples = sum(job.outlines[k].val for k in pool.present)
-    means_C2 = pool.add([sums_C2.ravel() for sums_C2 in sums_HC2]).reshape(-1, 2) / samples
-    best = int(means_C2[:, 0].argmin())
-    is_returning = is_worth_returning(Validation(*means_C2[best]), Validation(*means_C2[-1]), samples)
-    job.best_round = list_candidates(job)[best if is_returning else -1]
+    rounds, width = list_candidates(job), count_validation_sums(pool.team_format)
+    totals_C = pool.add([sums_C.repeat(width) for sums_C in np.stack(sums, axis=1)])[::width]
+    lowest, best = min(pair for pair in zip(totals_C, rounds, strict=True) if is_candidate(pair[1], rounds[-1]))
+    job.best_round = best if is_worth_returning(lowest, totals_C[-1]) else rounds[-1]
     return job.best_round
 
 
@@ -74,7 +71,7 @@ def return_to_best(trainer: Trainer, pool: Pool) -> None:
         try:
             rows_1D = fleet.layout.from_canonical(read_state(trainer, done)["rows"])
         except ValueError:
-            return np.array([[WORST_LOSS, 0]])
+            return np.array([WORST_LOSS])
         return sum_validation(job, rows_1D.to(fleet.device))
 
     fleet.restack()

@@ -16,7 +16,7 @@ from tests.training.measuring.test_keep_best import make_table
 
 pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("bare_results")]
 EPOCHS, ROUNDS = 12, 24
-FLAGS = "--model mlp_table --lr 0.1"
+FLAGS = "--model mlp_table --lr 0.02"
 
 
 @pytest.fixture(autouse=True)

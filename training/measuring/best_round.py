@@ -7,9 +7,6 @@ has the bits of a run that ``--max_rounds`` ends there, which is what replays, s
 
 from __future__ import annotations
 
-import math
-from typing import NamedTuple
-
 from torch import Tensor
 
 from decentralized.training.core.prepared_job import Job
@@ -20,32 +17,19 @@ from decentralized.utils.config.conditions import EXCHANGED
 from decentralized.workers.worker_vision import Fleet
 
 BEFORE = "before."  # begins the names of these tensors in a checkpoint
-# Chance explains differences up to these, divided by the square root of the number of validation samples.
-CHANCE_ACCURACY = 0.4
-CHANCE_LOSS = 2.5  # relative to the best loss
-MEMORIZED = 1.0  # nats; a classifier's loss rises by more only if it is sure of many wrong answers
+UNTRAINED = 0.25  # the share of the rounds to which --keep_best does not return
+MARGIN = 0.02  # of the lowest validation loss
 
 
-class Validation(NamedTuple):
-    """Hold a model's mean results on the validation samples. A task without an accuracy has 0."""
+def is_candidate(done: int, rounds: int) -> bool:
+    """Return whether ``--keep_best`` may return to a round. A model that has hardly learned is unsure of everything,
+    which on few or noisy samples often gives the lowest loss."""
+    return done >= UNTRAINED * rounds
 
-    loss: float
-    accuracy: float
 
-
-def is_worth_returning(best: Validation, last: Validation, samples: int) -> bool:
-    """Return whether ``--keep_best`` gives up the last round for the one with the lowest validation loss.
-
-    The lowest of many losses on few samples is partly luck, so the last round must be clearly worse. It mostly stays if
-    it is the more accurate one, because the loss rises too if a classifier only grows surer of itself."""
-    if not math.isfinite(last.loss):
-        return True
-    chance = 1 / math.sqrt(samples)
-    if last.accuracy > best.accuracy:
-        is_lucky = last.accuracy - best.accuracy <= CHANCE_ACCURACY * chance
-        return is_lucky and last.loss - best.loss > MEMORIZED
-    has_lost_accuracy = best.accuracy - last.accuracy > CHANCE_ACCURACY * chance
-    return has_lost_accuracy or last.loss - best.loss > CHANCE_LOSS * chance * abs(best.loss)
+def is_worth_returning(lowest_loss: float, last_loss: float) -> bool:
+    """Return whether ``--keep_best`` gives up the last round for the candidate with the lowest validation loss."""
+    return not last_loss <= lowest_loss + MARGIN * abs(lowest_loss)  # also if it is NaN
 
 
 def is_averaged_at_best(job: Job) -> bool:

@@ -15,7 +15,7 @@ from decentralized.experiments.shared_defaults import share_defaults
 from decentralized.extras.tables import table_defaults
 from decentralized.storage.run_files import write_json
 from decentralized.storage.score_files import read_scores
-from decentralized.training.measuring.best_round import Validation, is_worth_returning
+from decentralized.training.measuring.best_round import is_worth_returning
 from decentralized.utils.args import Config
 from decentralized.utils.config.parser import parse
 from decentralized.utils.errors import UsageError
@@ -61,29 +61,26 @@ def whole(tmp_path_factory, table):
     return run(tmp_path_factory.mktemp("whole"), table)
 
 
-def find_lowest_loss(stage):
-    return min(metrics(stage)[1:], key=lambda line: line["consensus_val_loss"])["round"]
+def find_lowest_loss(stage, first=ROUNDS / 4):
+    lines = [line for line in metrics(stage) if line["round"] >= first]
+    return min(lines, key=lambda line: line["consensus_val_loss"])["round"]
 
 
 def test_a_table_ends_with_its_best_round(whole):
     assert summary(whole)["rounds"] == find_lowest_loss(whole) < summary(whole)["rounds_trained"] == ROUNDS
+    assert find_lowest_loss(whole, first=1) < ROUNDS / 4  # too early to be chosen
     assert not summary(whole)["stopped_early"]
     assert len(list(whole.glob("models/*"))) == 7  # the label check reads the whole training
 
 
-@pytest.mark.parametrize("best, last, samples, is_returning", [
-    ((1.0, 0.8), (1.2, 0.78), 100, False),  # chance
-    ((1.0, 0.8), (1.2, 0.8), 10_000, True),
-    ((1.0, 0.8), (1.3, 0.8), 100, True),
-    ((1.0, 0.8), (1.1, 0.75), 100, True),
-    ((0.3, 0.8), (0.9, 0.81), 100, False),  # the model has only grown surer
-    ((0.94, 18 / 32), (3.75, 19 / 32), 32, True),  # one lucky sample
-    ((0.94, 0.5), (3.75, 0.6), 1000, False),
-    ((1.0, 0.8), (math.nan, 0.9), 100, True),
-    ((-1.0, 0.0), (-0.99, 0.0), 100, False),  # a user's loss
+@pytest.mark.parametrize("lowest, last, is_returning", [
+    (1.0, 1.01, False),
+    (1.13, 1.18, True),  # wrong validation labels hide most of an overfit
+    (1.0, math.nan, True),
+    (-1.0, -0.99, False),  # a user's loss
 ])  # fmt: skip
-def test_the_last_round_stays_unless_it_is_clearly_worse(best, last, samples, is_returning):
-    assert is_worth_returning(Validation(*best), Validation(*last), samples) == is_returning
+def test_the_last_round_stays_unless_it_is_clearly_worse(lowest, last, is_returning):
+    assert is_worth_returning(lowest, last) == is_returning
 
 
 @pytest.mark.parametrize(
