@@ -49,6 +49,8 @@ class PlainPass:
         self.ids_B = ids_m[torch.arange(size) * len(ids_m) // size]
         self.inputs_B = samples.plain(self.ids_B)[0].clone(memory_format=torch.contiguous_format)
         self.network = set_mode(copy.deepcopy(model), train=True)
+        if samples.dtype == torch.float64:
+            self.network.double()
         for layer in list_shared_norms(self.network).values():
             vars(layer)["momentum"] = SLOW_MOMENTUM
         generator = torch.Generator().manual_seed(0)
