@@ -181,10 +181,10 @@ def check_plain_training(name: str, model: nn.Module, samples: Samples, batches:
         if "meta" in str(error) or "checkpoint" in str(error):  # PyTorch has no types for these errors
             raise UsageError(f"{name} {CHECKPOINTED}.") from error
         raise UsageError(f"{name} fails in a training step: {in_short(error)}") from error
-    if key := plain.find_bypassed_parameter():
+    if bypassed := plain.find_bypassed_parameter():
         raise UsageError(
-            f"{name} reaches {key} through a function that it has stored, such as a lambda, so the workers' copies "
-            "would not train it: call the layer in a method."
+            f"{name} reaches {bypassed} through a function that it has stored, such as a lambda, so the workers' "
+            "copies would not train it: call the layer in a method."
         )
     remedy = "use --batch_norm local" if list_shared_norms(model) else "keep its state in parameters and buffers"
     if difference := plain.find_difference(outputs_BC, gradients):
