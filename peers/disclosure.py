@@ -48,6 +48,7 @@ MASKED_IN_PRUNING = (
     "that layer's gradient on your validation samples, and on each of five to ten folds of them, for the loss and "
     "for the error",
     "the norms of these sums",
+    "the loss of your validation samples at 31 temperatures",
     "how many validation samples of each class you have, and how many of them the model recognizes",
     "how many of your samples seem harmful, also under random signs, and the total size of their influences",
     "hits and losses of up to four models on your test samples, with their paired differences",

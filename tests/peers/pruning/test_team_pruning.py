@@ -437,7 +437,7 @@ def test_two_prunings_send_only_what_is_listed_and_use_no_mask_twice(tmp_path, m
     monkeypatch.setattr(LinkedPool, "add", keep_sum)
     team.finish(ask(AUTO), ask(HALF), "score", watch=keep_message)
     assert set(masks.values()) == {2}  # by the two owners who share it
-    assert fold_sums[1] == fold_sums[2] and len(fold_sums[1]) == 36  # a further sum needs a line in disclosure.py
+    assert fold_sums[1] == fold_sums[2] and len(fold_sums[1]) == 37  # a further sum needs a line in disclosure.py
 
     mask_names = {name for _, name in masks}
     fields = set()
