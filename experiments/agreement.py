@@ -2,16 +2,17 @@
 
 Two sets of scores are compared if they differ in the method, in the seed, or in one flag. Runs of one seed share their
 weights and batches, which hides the noise of a training. So settings are also compared across seeds. Only that figure
-can be held against the agreement between seeds.
+can be held against the agreement between seeds. The pairs of runs share seeds, so its interval comes from a jackknife
+that leaves out one seed at a time.
 
-Legend: m training samples of a run, c samples that two runs share.
+Legend: m training samples of a run, c samples that two runs share, S seeds.
 """
 
 from __future__ import annotations
 
 import itertools
 from collections import defaultdict
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from functools import lru_cache
 from pathlib import Path
@@ -28,11 +29,14 @@ from decentralized.storage.run_files import read_partition
 from decentralized.storage.schema import Experiment, ExperimentRun, ExperimentStage
 from decentralized.storage.score_files import read_scores
 from decentralized.utils.registry import RANDOM_SCORES, Share, get_selection_entry
+from decentralized.utils.significance import correct_by_holm, estimate_by_jackknife
 from decentralized.visualization.experiment_agreement import COLUMNS, Between
 from decentralized.visualization.experiment_results import RANDOM, get_share
 from decentralized.visualization.reading.run_names import phrase_flags
 
 NEAR_SEEDS = 4  # seeds further apart are not compared, so the cost grows only as fast as the experiment
+
+Correlations = dict[tuple[int, int], float]  # by the seeds of both runs
 
 
 @dataclass(frozen=True)
@@ -79,16 +83,53 @@ def tabulate_agreement(folder: Path, experiment: Experiment) -> pd.DataFrame:
         comparison = Comparison(between, first.method, first.setting, second.method, second.setting)
         pairs[comparison].append((first, second))
     reader = Reader()
+    correlations: dict[Comparison, Correlations] = defaultdict(dict)
+    for comparison, sides in pairs.items():
+        for first, second in sides:
+            seeds = first.run["seed"], second.run["seed"]
+            correlations[comparison][seeds] = correlate(reader.read_scores(first), reader.read_scores(second))
+    gaps = measure_gaps(correlations)
     rows = []
     for comparison in sorted(pairs, key=lambda comparison: list(Between).index(comparison.between)):
         sides = pairs[comparison]
         row = comparison._asdict() | {
             "pairs": len(sides),
             "is_same_split": all(first.run["split"] == second.run["split"] for first, second in sides),
-            "correlation": fmean(correlate(*map(reader.read_scores, pair)) for pair in sides),
+            "correlation": fmean(correlations[comparison].values()),
+            **gaps.get(comparison, {}),
         }
         rows += [row | kept for kept in compare_prunings(reader, sides) or [{}]]
     return pd.DataFrame(rows, columns=COLUMNS)
+
+
+def measure_gaps(correlations: Mapping[Comparison, Correlations]) -> dict[Comparison, dict[str, float]]:
+    """Return for each two settings the lower of their own ceilings, and the interval of how far they stay below it.
+
+    The mean of both ceilings would not do: a noisy setting agrees with any other about as little as with itself."""
+    ceilings = {}
+    for comparison in [comparison for comparison in correlations if comparison.between == Between.BOTH]:
+        sides = (comparison.method, comparison.setting), (comparison.other_method, comparison.other_setting)
+        own = [correlations.get(Comparison(Between.SEEDS, *side, *side), {}) for side in sides]
+        if all(np.isfinite(average(pairs)) for pairs in own):
+            ceilings[comparison] = min(own, key=average)
+    gaps = {}
+    for comparison, ceiling in ceilings.items():
+        across = correlations[comparison]
+        seeds = sorted({seed for pair in (*ceiling, *across) for seed in pair})
+        gaps_S = [average(ceiling, without=seed) - average(across, without=seed) for seed in seeds]
+        gaps[comparison] = estimate_by_jackknife(average(ceiling) - average(across), gaps_S)
+    columns = {}
+    p_values = correct_by_holm([gap.p_value for gap in gaps.values()])
+    for (comparison, gap), p_value in zip(gaps.items(), p_values, strict=True):
+        _, low, high = gap.interval
+        ceiling_value = average(ceilings[comparison])
+        columns[comparison] = {"ceiling": ceiling_value, "gap_low": low, "gap_high": high, "gap_p": p_value}
+    return columns
+
+
+def average(correlations: Correlations, without: int | None = None) -> float:
+    """Return the mean over the pairs of runs, ``without`` those of a seed; NaN if none is left."""
+    return fmean([value for seeds, value in correlations.items() if without not in seeds] or [np.nan])
 
 
 def list_pairs(folder: Path, runs: Sequence[ExperimentRun]) -> Iterator[tuple[Between, Side, Side]]:

@@ -62,7 +62,7 @@ from decentralized.training.measuring.guessing import is_guessing
 from decentralized.training.run_start import list_deviations
 from decentralized.utils.config.network_kinds import is_fine_tuning
 from decentralized.utils.config.pruning_flags import PruningConfig
-from decentralized.utils.config.recipes import PUBLISHED, PUBLISHED_PRUNING, describe_variant
+from decentralized.utils.config.recipes import PUBLISHED, PUBLISHED_PRUNING, PUBLISHED_SELECTIONS, describe_variant
 from decentralized.utils.digest import digest_tensors
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.progress import Progress, bar, ignored, say_once
@@ -117,6 +117,8 @@ def announce_variant(config: PruningConfig, job: Job) -> None:
         "selection": choose_selection(config, job, config.train_ratio, config.selection),
     }
     deviations = {name: value for name, value in settings.items() if value != PUBLISHED_PRUNING[name]}
+    if settings["selection"] in PUBLISHED_SELECTIONS:
+        deviations.pop("selection", None)
     say_once(describe_variant("pruning", config.recipe, deviations))
 
 

@@ -1,6 +1,6 @@
 """Test the differences of a table: paired by seed, and corrected for their number.
 
-Legend: S seeds, K comparisons.
+Legend: S seeds, K comparisons, M methods, L values of a flag.
 """
 
 from __future__ import annotations
@@ -14,8 +14,8 @@ import scipy
 
 from decentralized.utils.statistics import mean_interval
 
-LEVEL = 0.05  # the chance of any false mark in a table
-POWER = 0.8  # the chance of a mark, from which a difference counts as detectable
+LEVEL = 0.05  # the chance of any false mark among the answers to one question
+FEWEST_SEEDS = 3  # for a test over seeds
 
 
 class Difference(NamedTuple):
@@ -61,8 +61,44 @@ def correct_by_holm(p_values_K: Sequence[float]) -> list[float]:
     return adjusted_K.clip(max=1)[order_K.argsort()].tolist()
 
 
-def estimate_detectable(difference: Difference, comparisons: int) -> float:
-    """Return about how large this difference would have to be for a mark, among so many comparisons."""
-    critical = scipy.stats.t.isf(LEVEL / 2 / comparisons, difference.freedom)
-    spread = math.sqrt(1 + critical**2 / (2 * difference.freedom))  # the normal approximation of the noncentral t
-    return float((critical + scipy.stats.norm.ppf(POWER) * spread) * difference.standard_error)
+def judge_interaction(values_LSM: np.ndarray) -> float:
+    """Return the p-value of differences between the methods that are the same at all values of a flag.
+
+    This is the F-test of the interaction for repeated measures. Its degrees of freedom have the correction of
+    Greenhouse and Geisser (1959), because small shares vary more than large ones."""
+    rest_LSM = values_LSM - values_LSM.mean(0)
+    rest_LSM -= rest_LSM.mean(2, keepdims=True)
+    mean_LM = rest_LSM.mean(1)
+    noise_LSM = rest_LSM - mean_LM[:, None]
+    if np.abs(noise_LSM).max() <= 1e-6 * np.abs(values_LSM).max():  # the rounding of float32
+        return 1.0
+    products_SS = np.einsum("lsm,ltm->st", noise_LSM, noise_LSM)
+    seeds = len(products_SS)
+    ratio = seeds * (seeds - 1) * np.square(mean_LM).sum() / products_SS.trace()
+    freedom = products_SS.trace() ** 2 / np.square(products_SS).sum()
+    return float(scipy.stats.f.sf(ratio, freedom, freedom * (seeds - 1)))
+
+
+def find_ties(values_MS: np.ndarray) -> np.ndarray:
+    """Return for each method whether it may be the best, because no other one is measurably higher. Any method whose
+    mean lies above such a one counts too.
+
+    Each method has one-sided paired t-tests against the others, with Bonferroni's correction. So one that is truly the
+    best is left out in at most 5 % of the cases, although the results have chosen its rival."""
+    methods, seeds = values_MS.shape
+    leads_MMS = values_MS[None] - values_MS[:, None]
+    errors_MM = leads_MMS.std(2, ddof=1) / math.sqrt(seeds)
+    errors_MM[errors_MM <= 1e-6 * np.abs(values_MS).max()] = np.inf  # equal differences show no variance
+    critical = scipy.stats.t.isf(LEVEL / max(1, methods - 1), seeds - 1)
+    is_unbeaten_M = (leads_MMS.mean(2) <= critical * errors_MM).all(1)
+    mean_M = values_MS.mean(1)
+    return mean_M >= mean_M[is_unbeaten_M].min()
+
+
+def estimate_by_jackknife(estimate: float, without_seed_S: Sequence[float]) -> Difference:
+    """Return an estimate with the interval that follows from its values without each seed; none with too few seeds."""
+    freedom = len(without_seed_S) - 1
+    half = math.nan
+    if len(without_seed_S) >= FEWEST_SEEDS:
+        half = float(scipy.stats.t.ppf(0.975, freedom) * math.sqrt(freedom * np.var(without_seed_S)))
+    return Difference((estimate, estimate - half, estimate + half), freedom)

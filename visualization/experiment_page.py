@@ -1,13 +1,14 @@
 """Store an experiment, and write its table, its figure and its report.
 
 The first experiment in a folder has experiment.json, table.csv, table.tex, loss.png and loss.pdf, and with several
-shares accuracy.png and accuracy.pdf. Beside agreement.csv, it has agreement.png and agreement.pdf. Each figure has its
-caption beside it. Another experiment in the same folder gets experiment-2.json and so on.
+shares accuracy.png and accuracy.pdf. From three seeds on it has verdict.tex. Beside agreement.csv, it has agreement.png
+and agreement.pdf. Each figure has its caption beside it. Another experiment in the same folder gets experiment-2.json
+and so on.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -20,12 +21,15 @@ from decentralized.storage.run_files import read_json, write_json
 from decentralized.storage.worker_sentences import summarize_worker_verdicts
 from decentralized.utils.process.shell_words import quote_word
 from decentralized.visualization import experiment_table
+from decentralized.visualization.drawing.failed_figure import warn_of_failure
 from decentralized.visualization.drawing.panel_grid import TEXT_WIDTH
 from decentralized.visualization.drawing.style import save
 from decentralized.visualization.experiment_agreement import describe_agreement, draw_agreement, read_agreement
 from decentralized.visualization.experiment_details import tabulate_costs, tabulate_kept_shares
 from decentralized.visualization.experiment_figures import SCREEN_WIDTH, draw_accuracy, draw_experiment
 from decentralized.visualization.experiment_results import read_settings
+from decentralized.visualization.experiment_variants import name_experiments, stack_experiments
+from decentralized.visualization.experiment_verdict import judge_methods, list_findings, tabulate_verdicts
 from decentralized.visualization.report import write_report
 from decentralized.visualization.report.html_page import Commands, Picture, Report, Section, Table, Text
 from decentralized.visualization.report.summary import capitalize
@@ -55,6 +59,12 @@ def publish_experiment(path: Path, has_plots: bool) -> str:
     if agreement is not None:
         lines += describe_agreement(agreement)
     lines.append(f"table: {csv_path} and {latex_path.name}")
+    verdicts, verdict_path = judge_methods(settings), locate_beside(path, "verdict.tex")
+    if verdicts:
+        experiment_table.write_verdict(verdict_path, tabulate_verdicts(verdicts), list_findings(settings, verdicts))
+        lines.append(f"pooled differences: {verdict_path}")
+    else:
+        verdict_path.unlink(missing_ok=True)
     if agreement is not None:
         lines.append(f"agreement: {locate_beside(path, 'agreement.csv')}")
     if has_plots:
@@ -65,11 +75,26 @@ def publish_experiment(path: Path, has_plots: bool) -> str:
             figures["agreement.png"] = lambda _, width=TEXT_WIDTH: draw_agreement(agreement, width)
         for name, draw in figures.items():
             for_screen = {"has_both": True} if draw is draw_experiment else {}
-            picture = save(draw([path], width=SCREEN_WIDTH, **for_screen), locate_beside(path, name))
-            for_paper = save(draw([path]), picture.with_suffix(".pdf"))
-            lines.append(f"figure: {picture} and {for_paper.name}")
+            picture = locate_beside(path, name)
+            for_paper = picture.with_suffix(".pdf")
+            with warn_of_failure(picture, fatal=()):  # the report needs none of the curves
+                for_paper.unlink(missing_ok=True)
+                save(draw([path], width=SCREEN_WIDTH, **for_screen), picture)
+                save(draw([path]), for_paper)
+                lines.append(f"figure: {picture} and {for_paper.name}")
         lines.append(f"report: {write_report(folder)}")
     return "\n".join(lines)
+
+
+def write_joined_table(path: Path, record_paths: Sequence[Path], methods: Sequence[str]) -> Path:
+    """Write one LaTeX table for these experiments, and return its path. ``methods``: only these, unless it is empty."""
+    notes = []
+    for record_path, name in name_experiments(record_paths).items():
+        experiment = RunFolder.read_experiment(record_path)
+        own_notes = experiment_table.list_table_notes(read_settings(record_path.parent, experiment), experiment)
+        notes += [f"in {name}, {note}" if len(record_paths) > 1 else note for note in own_notes]
+    experiment_table.write_latex(path, stack_experiments(record_paths, methods), notes)
+    return path
 
 
 def find_agreement(record_path: Path) -> pd.DataFrame | None:
@@ -113,6 +138,9 @@ def make_report(folder: Path) -> Report:
         settings = read_settings(folder, experiment)
         head, *rows = experiment_table.tabulate_settings(settings)
         parts: list[Any] = [Table(capitalize(experiment_table.describe_table(settings)), head, rows)]
+        verdicts = judge_methods(settings)
+        parts += [Table(capitalize(title), table[0], table[1:]) for title, table in tabulate_verdicts(verdicts).items()]
+        parts += [Text(f"{capitalize(line)}.") for line in list_findings(settings, verdicts)]
         notes = experiment_table.list_table_notes(settings, experiment) + describe_harmful_workers(folder, experiment)
         details: list[Any] = [Text(f"{capitalize(note)}.", "note") for note in notes]
         for caption, counts in experiment_table.tabulate_counts(settings).items():

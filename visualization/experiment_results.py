@@ -21,8 +21,8 @@ from decentralized.storage import pruning_sentences
 from decentralized.storage.folder_reader import RunFolder
 from decentralized.storage.run_result import Metric
 from decentralized.storage.schema import Experiment, ExperimentRun, ExperimentStage
-from decentralized.utils.registry import AUTO, RANDOM_SCORES, Share, list_recorded_selections
-from decentralized.utils.significance import LEVEL, Difference, correct_by_holm, subtract_seeds
+from decentralized.utils.registry import AUTO, RANDOM_SCORES, Share, get_selection_entry, list_recorded_selections
+from decentralized.utils.significance import FEWEST_SEEDS, LEVEL, Difference, correct_by_holm, subtract_seeds
 from decentralized.visualization.reading.run_names import number_alike, phrase_flags, read_seeds_row
 from decentralized.visualization.reading.varied_settings import (
     OF_MACHINE,
@@ -33,9 +33,11 @@ from decentralized.visualization.reading.varied_settings import (
 
 ALL, RANDOM = "all samples", "random"
 STAGE1 = "stage 1"  # if its network is not that of the other trainings
+EXPERIMENT = "experiment"  # a further flag, in one table of several experiments
 TRAINING_COSTS = ("rounds", "bytes", "seconds")
 SCORING_COST = "scoring seconds"
 COSTS = (*TRAINING_COSTS, SCORING_COST)
+OF_WORKERS = {"workers": "mean worker", "worst_worker": "worst worker"}  # as flags and as tables name them
 
 
 @dataclass
@@ -53,6 +55,12 @@ class Entry:
     p_value: float | None = None
     suffix: str = ""
     costs_S: list[dict[str, float]] = field(default_factory=list)
+    seeds_S: list[int] = field(default_factory=list)
+
+    @property
+    def is_by_scores(self) -> bool:
+        """Return whether it is a pruning by a method's scores, and no control."""
+        return bool(self.selection) and self.method != RANDOM_SCORES
 
     @property
     def label(self) -> str:
@@ -88,8 +96,8 @@ class Entry:
 
     @property
     def deviation(self) -> float | None:
-        """Return the standard deviation over the seeds; None for one seed."""
-        return float(np.std(self.values_S, ddof=1)) if len(self.values_S) > 1 else None
+        """Return the standard deviation over the seeds; None for one seed, or if one has diverged."""
+        return float(np.std(self.values_S, ddof=1)) if len(self.values_S) > 1 and np.isfinite(self.mean) else None
 
     @property
     def share(self) -> float:
@@ -113,6 +121,19 @@ class Entry:
         """Return the difference that a mark is about; None for a control."""
         return None if self.method == RANDOM_SCORES else self.over_random_scores or self.over_random
 
+    def read_workers(self, metric: Metric) -> dict[str, list[float]]:
+        """Read for each seed the mean and the worst test result of the workers' own models, by ``OF_WORKERS``.
+        Return nothing where a training has not recorded them, or was deleted."""
+        means_S = []
+        worst_S = []
+        for stage in self.stages:
+            result = RunFolder(stage).read_result()
+            if result is None or result.workers_N is None:
+                return {}
+            means_S.append(float(np.mean(result.workers_N)))
+            worst_S.append(float(np.min(result.workers_N) if metric.higher_is_better else np.max(result.workers_N)))
+        return dict(zip(OF_WORKERS, (means_S, worst_S), strict=True))
+
 
 @dataclass
 class Setting:
@@ -135,6 +156,18 @@ class Setting:
         """Return how many seeds have finished."""
         return len(self.seeds_S)
 
+    @property
+    def has_verdict(self) -> bool:
+        """Return whether its test results can judge the methods."""
+        return not self.is_guessing and not self.has_picked_checks
+
+    def find_control(self, entry: Entry) -> Entry | None:
+        """Return the same pruning by random scores. Under a plain ranking, that is the method ``random``."""
+        for other in self.entries.values():
+            if (other.method, other.selection) == (RANDOM_SCORES, entry.selection):
+                return other
+        return self.entries.get(RANDOM) if get_selection_entry(entry.selection).is_ranking else None
+
     def list_costs(self) -> dict[str, dict[str, float]]:
         """Return the mean costs of each training, and of each method that has only scored."""
         costs = {name: entry.costs for name, entry in self.entries.items() if entry.costs}
@@ -153,6 +186,11 @@ class Setting:
         if entry.tested is None or entry.p_value is None or entry.p_value >= LEVEL:
             return ""
         return "+" if (entry.tested.interval[0] > 0) == self.metric.higher_is_better else "-"
+
+
+def compares_selections(settings: Sequence[Setting]) -> bool:
+    """Return whether some setting has several selections."""
+    return any(len(setting.list_selections()) > 1 for setting in settings)
 
 
 def name_column(pruning: Mapping[str, Any]) -> str:
@@ -219,10 +257,11 @@ def read_setting(folder: Path, runs: Sequence[ExperimentRun], share: Share) -> S
             entry = entries.setdefault(name, Entry(*identify_stage(stage), is_pruned=stage["share"] is not None))
             entry.stages.append(folder / run["folder"] / stage["folder"])
             entry.records_S.append(stage)
+            entry.seeds_S.append(run["seed"])
             entry.costs_S.append(list_costs(run, stage))
     has_guessed = any(run["is_guessing"] for run in runs)
     has_picked_checks = any(run.get("has_picked_checks") for run in runs)
-    if len(runs) != 2 and not has_guessed and not has_picked_checks:
+    if not has_guessed and not has_picked_checks:
         subtract_controls(entries)
     flags = runs[0]["settings"]
     seeds_S = [run["seed"] for run in runs]
@@ -268,9 +307,16 @@ def subtract_controls(entries: Mapping[str, Entry]) -> None:
     random_scores = {entry.selection: entry for entry in entries.values() if entry.method == RANDOM_SCORES}
     for entry in entries.values():
         if entry.selection and RANDOM in entries:
-            intervals_S = [record["over_random"] for record in entry.records_S]
-            entry.over_random = subtract_seeds(entry.values_S, entries[RANDOM].values_S, intervals_S)
-        if entry.selection in random_scores and entry.method != RANDOM_SCORES:
-            control = random_scores[entry.selection]
-            intervals_S = [record.get("over_random_scores") for record in entry.records_S]
-            entry.over_random_scores = subtract_seeds(entry.values_S, control.values_S, intervals_S)
+            entry.over_random = subtract(entry, entries[RANDOM], "over_random")
+        if entry.is_by_scores and entry.selection in random_scores:
+            entry.over_random_scores = subtract(entry, random_scores[entry.selection], "over_random_scores")
+
+
+def subtract(entry: Entry, control: Entry, interval: str) -> Difference | None:
+    """Return the difference in the seeds that both have; None if these are none or two. ``interval``: the field of the
+    records that has it over the test samples."""
+    _, own, others = np.intersect1d(entry.seeds_S, control.seeds_S, return_indices=True)
+    if len(own) != 1 and len(own) < FEWEST_SEEDS:
+        return None
+    intervals_S = [entry.records_S[place].get(interval) for place in own]
+    return subtract_seeds([entry.values_S[k] for k in own], [control.values_S[k] for k in others], intervals_S)

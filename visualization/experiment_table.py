@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+import itertools
 import math
+import re
 from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
+from typing import Any
 
 import numpy as np
 
@@ -13,10 +16,11 @@ from decentralized.storage import pruning_sentences, sentences
 from decentralized.storage.run_result import Metric
 from decentralized.storage.schema import Experiment
 from decentralized.utils.registry import AUTO, RANDOM_SCORES, get_selection_entry
-from decentralized.utils.significance import POWER, estimate_detectable
+from decentralized.utils.significance import FEWEST_SEEDS, find_ties
 from decentralized.utils.wording import count_noun
 from decentralized.visualization import table_formats
-from decentralized.visualization.experiment_results import RANDOM, Entry, Setting
+from decentralized.visualization.experiment_results import EXPERIMENT, OF_WORKERS, RANDOM, Entry, Setting
+from decentralized.visualization.experiment_verdict import judge_methods, list_findings, tabulate_verdicts
 from decentralized.visualization.reading.run_names import (
     name_data_and_network,
     number_alike,
@@ -44,6 +48,12 @@ CONTROLS = {
     RANDOM_SCORES: "'random scores' is the same selection, with random numbers as scores",
 }
 HEADINGS = {"alpha": "alpha", "num_workers": "workers"}  # shorter than the words of legends
+BOLD = (
+    "bold: the prunings that tie with the best of their row, down to the last one that no other beats measurably "
+    "(one-sided t-tests paired by seed, at 5 % with Bonferroni's correction)"
+)
+MINUS = re.compile(r"(?<![\w=])-(?=[\d)])")  # of a number or a mark, and no hyphen of a name
+LONGEST_DIFFERENCE = 24  # letters of a line
 
 Row = tuple[Setting, str]  # with its selection
 
@@ -51,7 +61,11 @@ Row = tuple[Setting, str]  # with its selection
 def format_table(settings: Sequence[Setting], experiment: Experiment) -> str:
     """Return the table with its caption and its notes, as it is printed."""
     columns = sentences.align_columns(tabulate_settings(settings), is_left=True)
-    lines = [describe_table(settings), columns, *list_table_notes(settings, experiment)]
+    lines = [describe_table(settings), columns]
+    verdicts = judge_methods(settings)
+    for caption, rows in tabulate_verdicts(verdicts).items():
+        lines += [f"{caption}:", sentences.align_columns(rows, is_left=True)]
+    lines += [*list_findings(settings, verdicts), *list_table_notes(settings, experiment)]
     for caption, rows in tabulate_counts(settings).items():
         lines += [f"{caption}:", sentences.align_columns(rows, is_left=True)]
     return "\n".join(lines)
@@ -69,7 +83,8 @@ def list_entries(settings: Sequence[Setting]) -> list[Entry]:
 
 def list_columns(settings: Sequence[Setting]) -> list[str]:
     """Return the labels of all kinds of training."""
-    return list(dict.fromkeys(entry.label for entry in list_entries(settings)))
+    entries = sorted(list_entries(settings), key=lambda entry: entry.is_by_scores)  # the controls come first
+    return list(dict.fromkeys(entry.label for entry in entries))
 
 
 def tabulate_settings(settings: Sequence[Setting]) -> list[list[str]]:
@@ -178,25 +193,43 @@ def describe_table(settings: Sequence[Setting]) -> str:
     return f"{caption}: mean ± standard deviation of {seeds} seeds" if seeds > 1 else f"{caption}: one seed"
 
 
+def name_unequal_trainings(settings: Sequence[Setting]) -> dict[str, dict[str, Any]]:
+    """Return what the rows differ in besides their flags, by the words of only those flags that it follows from."""
+
+    def phrase(setting: Setting, flags: Sequence[str]) -> str:
+        return phrase_flags({flag: value for flag, value in setting.flags.items() if flag in flags})
+
+    flags = list(dict.fromkeys(flag for setting in settings for flag in setting.flags))
+    for flag in list(flags):
+        fewer = [other for other in flags if other != flag]
+        trainings = {phrase(setting, fewer): setting.training for setting in settings}
+        if fewer and all(trainings[phrase(setting, fewer)] == setting.training for setting in settings):
+            flags = fewer
+    return {phrase(setting, flags): setting.training for setting in settings if setting.training}
+
+
 def describe_unequal_trainings(settings: Sequence[Setting]) -> list[str]:
-    """Return a line for each row, if the rows differ in more than was varied."""
+    """Return a line for each kind of row, if the rows differ in more than was varied."""
     lines = []
-    for setting in settings:
-        values = [f"{name} {spell_setting(value)}" for name, value in setting.training.items() if value is not None]
-        if values:
-            lines.append(f"{phrase_flags(setting.flags)} trains with {', '.join(values)}")
-    return list(dict.fromkeys(lines))
+    for rows, training in name_unequal_trainings(settings).items():
+        if values := [f"{name} {spell_setting(value)}" for name, value in training.items() if value is not None]:
+            lines.append(f"{rows} trains with {', '.join(values)}")
+    return lines
+
+
+def list_unfinished(settings: Sequence[Setting]) -> list[str]:
+    """Return a line for each row that has fewer seeds than others."""
+    seeds = max(setting.seeds for setting in settings)
+    return [f"{row.name}: only {count_noun(row.seeds, 'seed')} finished" for row in settings if row.seeds < seeds]
 
 
 def list_table_notes(settings: Sequence[Setting], experiment: Experiment) -> list[str]:
     """Return what the marks mean, what the selection gains, and which rows cannot be judged."""
-    seeds = max(setting.seeds for setting in settings)
     notes = [*explain_controls(settings), *explain_marks(settings)]
     notes += [*describe_statistics(settings), *describe_unequal_trainings(settings)]
     for metric in dict.fromkeys(setting.metric for setting in settings):
-        notes += filter(None, [describe_detectable(settings, metric), describe_rule_gains(settings, metric)])
-    notes += list_withheld(settings)
-    notes += [f"{row.name}: only {count_noun(row.seeds, 'seed')} finished" for row in settings if row.seeds < seeds]
+        notes += filter(None, [describe_rule_gains(settings, metric)])
+    notes += [*list_withheld(settings), *list_unfinished(settings)]
     for training in filter(None, dict.fromkeys(run["training"] for run in experiment["runs"])):
         notes.append(f"stage 2 was trained with {training}")
         if pruning_sentences.CONTINUED in training:
@@ -280,7 +313,7 @@ def explain_marks(settings: Sequence[Setting]) -> list[str]:
     seeds = max(setting.seeds for setting in settings)
     entries = list_entries(settings)
     methods = {entry.method for entry in entries}
-    if not any(entry.selection and entry.method != RANDOM_SCORES for entry in entries):
+    if not any(entry.is_by_scores for entry in entries):
         return []
     if not methods & {RANDOM, RANDOM_SCORES}:
         return ["no marks, because neither random nor random scores were trained to compare with"]
@@ -288,12 +321,12 @@ def explain_marks(settings: Sequence[Setting]) -> list[str]:
     tested = [entry for entry in entries if entry.tested]
     if not tested:
         return [f"{pruning_sentences.TOO_FEW_SEEDS} the methods from {control}; use --seeds 5"] if seeds == 2 else []
-    scope = "paired by seed" if seeds > 1 else "over the test samples"
-    test = f"{scope}, at 5 % with Holm's correction for {count_noun(len(tested), 'comparison')}"
+    test = f"{name_tests(tested)}, at 5 % with Holm's correction for {count_noun(len(tested), 'comparison')}"
     if any(setting.choose_mark(entry) for setting in settings for entry in setting.entries.values()):
         notes = [f"(+) measurably better than {control}, (-) measurably worse ({test})"]
     else:
-        notes = [f"no method differs measurably from {control} ({test})"]
+        where = "taken row by row, " if len(settings) > 1 else ""
+        notes = [f"{where}no method differs measurably from {control} ({test})"]
     against_random = {entry.selection for entry in tested if not entry.over_random_scores}
     rankings = {selection for selection in against_random if get_selection_entry(selection).is_ranking}
     for ranking in sorted(rankings, key=str):
@@ -303,14 +336,12 @@ def explain_marks(settings: Sequence[Setting]) -> list[str]:
     return notes
 
 
-def describe_detectable(settings: Sequence[Setting], metric: Metric) -> str:
-    """Return how large a difference in a metric must be for a mark, in the median over its comparisons."""
-    tests = [(row.metric, entry.tested) for row in settings for entry in row.entries.values() if entry.tested]
-    sizes = [estimate_detectable(test, len(tests)) for own, test in tests if own == metric and test.standard_error > 0]
-    if not sizes:
-        return ""
-    size = format_gain(metric, float(np.median(sizes))).removeprefix("+")
-    return f"these tests detect a true difference of about {size} with {100 * POWER:.0f} % power; more seeds lower this"
+def name_tests(tested: Sequence[Entry]) -> str:
+    """Return over what the differences were tested. That is decided for each cell."""
+    is_by_seed = {math.isfinite(entry.tested.freedom) for entry in tested if entry.tested}
+    if len(is_by_seed) == 1:
+        return "paired by seed" if True in is_by_seed else "over the test samples"
+    return "paired by seed, but over the test samples in a cell with one seed or with the same difference in all seeds"
 
 
 def describe_rule_gains(settings: Sequence[Setting], metric: Metric) -> str:
@@ -353,6 +384,8 @@ def write_csv(path: Path, settings: Sequence[Setting]) -> None:
             row[f"{name} mean"] = entry.mean
             if entry.deviation is not None:
                 row[f"{name} std"] = entry.deviation
+            for kind, values_S in entry.read_workers(setting.metric).items():
+                row[f"{name} {OF_WORKERS[kind]}"] = float(np.mean(values_S))
             for control, difference in (("random", entry.over_random), ("random scores", entry.over_random_scores)):
                 for end, value in zip(("", " low", " high"), difference.interval if difference else (), strict=False):
                     row[f"{name} minus {control}{end}"] = value
@@ -377,9 +410,22 @@ def write_csv(path: Path, settings: Sequence[Setting]) -> None:
 def write_latex(path: Path, settings: Sequence[Setting], notes: Sequence[str]) -> None:
     """Write the table for a paper: a column for each factor that varies, and one for each training.
 
-    A factor that all rows share is stated once, in the heading. The best pruning of each row is bold. The caption and
-    the notes are comments.
+    A factor that all rows share is stated once, in the heading. The prunings that tie with the best of their row
+    are bold. The caption and the notes are comments.
     """
+    tabulars, size = make_tabulars(settings)
+    if len(tabulars) > 1 and EXPERIMENT in settings[0].flags:  # split by columns, each part would have all rows
+        names = dict.fromkeys(setting.flags[EXPERIMENT] for setting in settings)
+        parts = [make_tabulars([row for row in settings if row.flags[EXPERIMENT] == name]) for name in names]
+        tabulars, size = [tabular for own, _ in parts for tabular in own], min(size for _, size in parts)
+    body = table_formats.stack_tabulars([*tabulars, *tabulate_unequal_trainings(settings, size)], size)
+    subject = name_data_and_network([entry.stages[0] for entry in list_entries(settings)])
+    comments = [subject, describe_table(settings), BOLD if r"\mathbf" in body else "", *notes]
+    table_formats.write_latex_file(path, body, [comment for comment in comments if comment])
+
+
+def make_tabulars(settings: Sequence[Setting]) -> tuple[list[str], int]:
+    """Return the results in as many tabulars as the page's width needs, each with the controls, and their font size."""
     rows = list_rows(settings)
     factors, constants = split_factors(rows)
     factor_columns = [make_column(heading, values) for heading, values in factors]
@@ -392,19 +438,25 @@ def write_latex(path: Path, settings: Sequence[Setting], notes: Sequence[str]) -
         results = [[make_text(title, 2 * LONGEST_VALUE), *make_results("", next(iter(headings)), rows)[1:]]]
         title = ""
     size = table_formats.choose_font_size([*factor_columns, *results])
-    tabulars = table_formats.format_parts(factor_columns, results, title, size)
-    tabulars += tabulate_unequal_trainings(settings, size)
-    body = table_formats.stack_tabulars(tabulars, size)
-    subject = name_data_and_network([entry.stages[0] for entry in list_entries(settings)])
-    comments = [subject, describe_table(settings), "bold: the best pruned mean" if title else "", *notes]
-    table_formats.write_latex_file(path, body, [comment for comment in comments if comment])
+    controls = len({entry.label for entry in list_entries(settings) if not entry.is_by_scores})
+    return table_formats.format_parts(factor_columns, results, title, size, repeated=controls), size
+
+
+def write_verdict(path: Path, tables: Mapping[str, list[list[str]]], notes: Sequence[str]) -> None:
+    """Write the pooled differences for a paper, each table below its caption. The notes are comments."""
+    size = table_formats.FONT_SIZES[-1]
+    tabulars = []
+    for caption, table in tables.items():
+        columns = [[MINUS.sub("−", text) for text in column] for column in zip(*table, strict=True)]
+        methods, *results = ([make_text(text, LONGEST_DIFFERENCE) for text in column] for column in columns)
+        tabulars += table_formats.format_parts([methods], results, caption, size)
+    table_formats.write_latex_file(path, table_formats.stack_tabulars(tabulars, size), notes)
 
 
 def tabulate_unequal_trainings(settings: Sequence[Setting], size: int) -> list[str]:
     """Return further tables with what the settings differ in besides the factors, such as the defaults of networks."""
-    if not settings[0].training:
+    if not (by_flags := name_unequal_trainings(settings)):
         return []
-    by_flags = {phrase_flags(setting.flags): setting.training for setting in settings}
     names = [make_column("setting", list(by_flags))]
     columns = [
         make_column(spell_flag(name), [spell_value(name, training[name]) for training in by_flags.values()])
@@ -434,7 +486,7 @@ def name_headings(settings: Sequence[Setting]) -> tuple[dict[str, str], list[str
     """Return the heading of each training by its label, and a phrase for what those of all methods would repeat."""
     headings = {label: name_heading(settings, label) for label in list_columns(settings)}
     entries = list_entries(settings)
-    methods = [entry for entry in entries if entry.selection and entry.method != RANDOM_SCORES]
+    methods = [entry for entry in entries if entry.is_by_scores]
     if methods and all(all(entry.is_by_magnitude_S) and not entry.is_by_label_check for entry in methods):
         return {label: label for label in headings}, ["by the magnitude of the scores"]
     return headings, []
@@ -464,9 +516,13 @@ def make_result(setting: Setting, entry: Entry, heading: str, is_best: bool) -> 
 
 
 def find_best(setting: Setting, entries: Mapping[str, Entry]) -> list[str]:
-    """Return the prunings with the best mean, as far as the table shows it."""
-    means = {name: entry.mean for name, entry in entries.items() if entry.is_pruned and math.isfinite(entry.mean)}
-    if setting.is_guessing or setting.has_picked_checks or not means:
+    """Return the prunings that tie with the best; none where the seeds cannot tell."""
+    values = {
+        name: entry.values_S
+        for name, entry in entries.items()
+        if entry.is_pruned and entry.seeds_S == setting.seeds_S and math.isfinite(entry.mean)
+    }
+    if not setting.has_verdict or setting.seeds < FEWEST_SEEDS or len(values) < 2:
         return []
-    best = max(means.values()) if setting.metric.higher_is_better else min(means.values())
-    return [name for name, mean in means.items() if setting.metric.format(mean) == setting.metric.format(best)]
+    values_MS = np.array(list(values.values()))
+    return list(itertools.compress(values, find_ties(values_MS if setting.metric.higher_is_better else -values_MS)))

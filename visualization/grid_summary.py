@@ -21,6 +21,7 @@ from matplotlib.ticker import MaxNLocator
 from decentralized.storage.folder_reader import RunFolder
 from decentralized.utils.wording import spell_list
 from decentralized.visualization.drawing.captions import add_caption
+from decentralized.visualization.drawing.failed_figure import warn_of_failure
 from decentralized.visualization.drawing.fonts import plain
 from decentralized.visualization.drawing.measures import Measure, number_axis
 from decentralized.visualization.drawing.method_looks import style_series
@@ -40,11 +41,14 @@ RATES = ("lr", "server_lr", "outer_lr", "wd")  # always on a logarithmic axis
 def publish_grid(record_path: Path, folder: Path) -> str:
     """Write grid.png and index.html into the folder that holds the runs of a record. Return their paths, as lines."""
     settings = read_settings(record_path.parent, RunFolder.read_experiment(record_path))
-    picture = save(draw_grid(settings), folder / "grid.png")
+    with warn_of_failure(picture := folder / "grid.png"):
+        save(draw_grid(settings), picture)
     rows = []
     for setting in settings:
         name = Path(os.path.relpath(setting.entries[ALL].stages[0], folder)).parts[0]
         rows += [row for row in rows_of(folder / name, folder) if row.name == name]
+    if not picture.is_file():
+        return f"report: {write_index(folder / 'index.html', rows, folder.name)}"
     page = write_index(folder / "index.html", rows, folder.name, picture)
     return f"figure: {picture}\nreport: {page}"
 

@@ -26,7 +26,7 @@ from decentralized.visualization.drawing.stage_axis import X_AXES
 from decentralized.visualization.drawing.style import FORMATS, save
 from decentralized.visualization.experiment_agreement import draw_agreement
 from decentralized.visualization.experiment_figures import PLOTS, SCREEN_WIDTH, draw_accuracy, draw_experiment
-from decentralized.visualization.experiment_page import find_agreement, locate_beside
+from decentralized.visualization.experiment_page import find_agreement, locate_beside, write_joined_table
 from decentralized.visualization.plot_utils import draw_losses, draw_stage_losses
 from decentralized.visualization.plots import several_runs
 from decentralized.visualization.plots.audit_plots import draw_sweep
@@ -63,6 +63,10 @@ for a paper, as PDF or SVG with editable text (a caption goes into FILE.caption.
   python -m visualization.plot_utils results/NAME --out figure.pdf --plot training --panels 2 --width 3.4
   python -m visualization.plot_utils results/A results/B --out AB.pdf --names "my run" baseline --title ""
   python -m visualization.plot_utils EXPERIMENT --plot accuracy --names ideas.mine=Ours --out accuracy.pdf
+  python -m visualization.plot_utils OURS BASE --plot accuracy --methods if/triage el2n/ccs random --out accuracy.pdf
+                                                              chosen methods of several experiments in one panel
+  python -m visualization.plot_utils OURS BASE --out table.tex
+                                                              one table for several experiments
 """
 
 
@@ -80,9 +84,9 @@ def main(argv: Sequence[str] | None = None) -> None:
         "runs",
         nargs="*",
         metavar="RUN",
-        help="folder of a run (results/NAME) or of one of its stages. The folder of several experiments draws the "
-        "curves of all, and a record such as FOLDER/experiment-2.json draws only its own (default: the "
-        "latest run in results)",
+        help="folder of a run (results/NAME) or of one of its stages. Folders of experiments draw the curves of all "
+        "their experiments, and a record such as FOLDER/experiment-2.json draws only its own (default: the latest "
+        "run in results)",
     )
     parser.add_argument(
         "--seeds",
@@ -93,8 +97,9 @@ def main(argv: Sequence[str] | None = None) -> None:
         "--out",
         metavar="FILE",
         type=Path,
-        help="write the figure to this .pdf, .svg or .png file, and replace the file if it exists (default for several "
-        "runs: compare_<names>.png or seeds.png in the folder that holds the runs)",
+        help="write the figure to this .pdf, .svg or .png file, or the table of experiments to this .tex file, and "
+        "replace the file if it exists (default for several runs: compare_<names>.png or seeds.png in the folder that "
+        "holds the runs)",
     )
     parser.add_argument(
         "--loss",
@@ -108,7 +113,8 @@ def main(argv: Sequence[str] | None = None) -> None:
         metavar="KIND",
         help="draw only curves, with one panel for each kind of loss that you name: test or validation (of the "
         "averaged model), workers (mean validation loss of the workers' own models), or training. Any "
-        "other name draws that number of metrics.jsonl, such as one that an Observer has added",
+        "other name draws that number of metrics.jsonl, such as one that an Observer has added. With --plot "
+        "accuracy, workers draws the mean test result of the workers' own models, and worst_worker the worst",
     )
     parser.add_argument(
         "--x",
@@ -124,6 +130,14 @@ def main(argv: Sequence[str] | None = None) -> None:
         metavar="NAME",
         help="which figures of one run to draw, such as overview or training. An unknown name prints all names "
         "(default with --out: overview, or training if the run has no overview)",
+    )
+    paper.add_argument(
+        "--methods",
+        nargs="+",
+        default=[],
+        metavar="NAME",
+        help="of experiments, show only these prunings, and in one panel whatever their selection. Name a method, a "
+        "selection or an experiment, or several with slashes, as in if/top or random/NAME",
     )
     paper.add_argument(
         "--panels", nargs="+", type=int, metavar="N", help="draw only these panels of the figure, counted from 1"
@@ -152,26 +166,24 @@ def main(argv: Sequence[str] | None = None) -> None:
         "--height", type=float, metavar="INCHES", help="height of the figure in inches (default: chosen from the width)"
     )
     args = parser.parse_args(argv)
-    if args.out and (args.out.suffix.lower().removeprefix(".") not in FORMATS or args.out.is_dir()):
+    is_latest = not args.runs
+    args.runs = args.runs or [str(find_latest_run(Path(Config.results_dir)))]
+    experiments = _find_experiments(args)
+    formats = [*FORMATS, "tex"] if experiments else FORMATS
+    if args.out and (args.out.suffix.lower().removeprefix(".") not in formats or args.out.is_dir()):
         raise UsageError(f"--out {args.out}: give the name of a .pdf, .svg or .png file, such as figure.pdf")
     for name in ("width", "height"):
         if getattr(args, name) is not None and not SMALLEST <= getattr(args, name) <= LARGEST:
             raise UsageError(f"--{name} {getattr(args, name):g}: give inches from {SMALLEST:g} to {LARGEST:g}")
     paper_words = {"panels": args.panels, "title": args.title, "width": args.width, "height": args.height}
     given = [f"--{name}" for name, value in paper_words.items() if value is not None]
-    if args.curves and (args.seeds or args.plot):
+    if args.curves and (args.seeds or args.plot) and not (experiments and args.plot in (["accuracy"], ["loss"])):
         raise UsageError("--curves is for the loss of both stages or of several runs, without --seeds and --plot")
     if args.x != "epoch" and (args.seeds or args.plot not in (None, ["loss"])):
         raise UsageError("--x is for the loss of both stages or of several runs, without --seeds and --plot")
-    if not args.runs:
-        args.runs = [str(find_latest_run(Path(Config.results_dir)))]
+    if is_latest:
         say(f"drawing the latest run, {args.runs[0]}")
-    experiments = RunFolder(args.runs[0]).list_experiments_by_turn()
-    if not experiments and args.plot in (["accuracy"], ["agreement"]):
-        experiments = RunFolder(Path(args.runs[0], "experiment")).list_experiments_by_turn()
-    if Path(args.runs[0]) in RunFolder(Path(args.runs[0]).parent).list_experiments():
-        experiments = [Path(args.runs[0])]
-    if len(args.runs) == 1 and experiments:
+    if experiments:
         print(_redraw_experiment(args, experiments))
         return
     if args.plot == ["sweep"] and len(args.runs) == 1 and RunFolder(args.runs[0]).sweep_path.is_file() and args.out:
@@ -271,23 +283,51 @@ def _update_run(folder: Path) -> Iterator[Path]:
         yield picture
 
 
+def _find_experiments(args: argparse.Namespace) -> list[Path]:
+    """Return the records that the command names; none if it names runs. A run stands for the experiments that have
+    pruned it, if the flags or the other folders ask for experiments."""
+    records = {}
+    for path in map(Path, args.runs):
+        is_record = path in RunFolder(path.parent).list_experiments()
+        records[path] = [path] if is_record else RunFolder(path).list_experiments_by_turn()
+    is_table = args.out and args.out.suffix.lower() == ".tex"
+    if not (any(records.values()) or args.methods or is_table or args.plot in (["accuracy"], ["agreement"])):
+        return []
+    records = {path: own or RunFolder(path / "experiment").list_experiments_by_turn() for path, own in records.items()}
+    others = [path for path, own in records.items() if not own]
+    if others and (args.methods or len(others) < len(records)):
+        raise UsageError(f"{others[0]} holds no experiment: name only folders that have an experiment.json")
+    return list({record.resolve(): record for own in records.values() for record in own}.values())
+
+
 def _redraw_experiment(args: argparse.Namespace, record_paths: Sequence[Path]) -> Path:
-    """Draw one figure with the curves of these experiments, and return the file."""
+    """Draw one figure with the curves of these experiments, or write their table. Return the file."""
     if args.seeds or args.panels or args.title or len(args.curves or ()) > 1:
-        raise UsageError("an experiment takes only --plot, --names, --out, --x, its size and one kind of --curves")
+        raise UsageError(
+            "an experiment takes only --plot, --methods, --names, --out, --x, its size and one kind of --curves"
+        )
+    if args.out and args.out.suffix.lower() == ".tex":
+        if args.plot or args.curves or args.names or args.width or args.height or args.x != "epoch":
+            raise UsageError(f"--out {args.out} writes the table, which takes only --methods")
+        return write_joined_table(args.out, record_paths, args.methods)
+    if not args.out and (args.methods or len(args.runs) > 1):
+        raise UsageError("give --out FILE: the figures of an experiment and its report stay as they are")
+    kind = args.curves[0] if args.curves else None
     if args.plot and (len(args.plot) > 1 or args.plot[0] not in PLOTS):
         raise unknown_name("plot", " ".join(args.plot), PLOTS)
     if args.plot == ["agreement"]:
+        if args.methods or len(args.runs) > 1:
+            raise UsageError("--plot agreement draws all methods of one experiment: name one, without --methods")
         record_paths = record_paths[-1:]
         if (table := find_agreement(record_paths[0])) is None:
             raise UsageError("the experiment has no scores to compare: run it with several methods, settings or seeds")
         figure = draw_agreement(table, args.width or SCREEN_WIDTH)
     elif args.plot == ["accuracy"]:
-        figure = draw_accuracy(record_paths, args.width, args.names)
+        figure = draw_accuracy(record_paths, args.width, args.names, args.methods, kind)
     elif not (args.curves or args.out or args.width):
         figure = draw_experiment(record_paths, width=SCREEN_WIDTH, names=args.names, has_both=True, x=args.x)
     else:
-        figure = draw_experiment(record_paths, args.curves and args.curves[0], args.width, args.names, x=args.x)
+        figure = draw_experiment(record_paths, kind, args.width, args.names, x=args.x, methods=args.methods)
     if args.height:
         figure.set_figheight(args.height)
     name = _name_file([*(args.plot or ["loss"]), *(args.curves or ()), *_name_axis(args)])

@@ -178,9 +178,11 @@ def draw_loss_curves(rows: Sequence[Row], kinds: Sequence[str], notes: Sequence[
 
 
 @styled
-def draw_setting_panels(rows: Sequence[Row], kinds: Sequence[str], width: float, notes: Sequence[str]) -> Figure:
+def draw_setting_panels(
+    rows: Sequence[Row], kinds: Sequence[str], width: float, notes: Sequence[str], abreast: int = 0
+) -> Figure:
     """Draw the panels of each setting of an experiment, with one legend, in a figure of this ``width`` in inches."""
-    figure = add_panels([row.title for row in rows], width, _list_widths(rows, kinds))
+    figure = add_panels([row.title for row in rows], width, _list_widths(rows, kinds), abreast)
     if rows[0].curves[0].final and len(kinds) > 1:  # the names of many trainings need height
         figure.set_figheight(figure.get_figheight() * max(1, *(len(row.curves) / NAMES_A_PANEL for row in rows)))
     models = _draw_rows(figure, rows, kinds, linewidth=1.3, mark_size=4.5, most_ticks=4)

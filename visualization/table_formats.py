@@ -201,13 +201,16 @@ def _measure_latex(text: str) -> float:
 
 
 def make_text(text: str, letters: int) -> LatexCell:
-    """Return a cell with a text in lines of at most so many letters. A name breaks after an underscore or a dot."""
+    """Return a cell with a text in lines of about so many letters. Only a very long name breaks, if possible after an
+    underscore or a dot."""
     lines = [""]
-    for word in re.split(r"(?= )|(?<=[_.])(?=[A-Za-z])", text.replace(" %", "%")):
-        if len(lines[-1] + word) <= letters:
-            lines[-1] += word
-        else:
-            lines += textwrap.wrap(word.strip(), letters)
+    longest = max(letters, LONGEST_VALUE)
+    for word in re.split("(?= )", text.replace(" %", "%")):
+        for part in re.split(r"(?<=[_.])(?=[A-Za-z])", word) if len(word.strip()) > longest else [word]:
+            if len(lines[-1] + part) <= letters:
+                lines[-1] += part
+            else:
+                lines += textwrap.wrap(part.strip(), longest)
     lines = [line for line in lines if line] or [UNKNOWN]
     return LatexCell(list(map(escape_latex, lines)), max(map(_measure_latex, lines)))
 
@@ -240,9 +243,16 @@ def choose_font_size(columns: Sequence[LatexColumn]) -> int:
     return next((size for size in FONT_SIZES if _fits(columns, size)), FONT_SIZES[-1])
 
 
-def format_parts(factors: Sequence[LatexColumn], results: Sequence[LatexColumn], title: str, size: int) -> list[str]:
-    """Return tabulars that fit the page. Each repeats the factors, beside a part of the results."""
-    return [_format_tabular(factors, part, title, size) for part in _split_results(factors, results, size)]
+def format_parts(
+    factors: Sequence[LatexColumn], results: Sequence[LatexColumn], title: str, size: int, repeated: int = 0
+) -> list[str]:
+    """Return tabulars that fit the page. Each repeats the factors, beside a part of the results. It also has the first
+    ``repeated`` results, unless they leave no room for another."""
+    shared, rest = results[:repeated], results[repeated:]
+    if not rest or not all(_fits([*factors, *shared, column], size) for column in rest):
+        shared, rest = [], results
+    parts = _split_results([*factors, *shared], rest, size)
+    return [_format_tabular(factors, [*shared, *part], title, size) for part in parts]
 
 
 def stack_tabulars(tabulars: Sequence[str], size: int) -> str:

@@ -61,7 +61,7 @@ class Experiment:
             flags = {"graph" if name == "mode" else name: parse_value(text) for name, text in setting.flags.items()}
             flags |= setting.training
             for entry in setting.entries.values():
-                for seed, value, stage in zip(setting.seeds_S, entry.values_S, entry.stages, strict=True):
+                for seed, value, stage in zip(entry.seeds_S, entry.values_S, entry.stages, strict=True):
                     rows[stage, entry.method] = flags | {  # under auto, stage 1 may stand for several
                         "method": entry.method,
                         "selection": entry.selection or "",
@@ -76,7 +76,19 @@ class Experiment:
 
     @cached_property
     def agreement(self) -> pd.DataFrame:
-        """Return how far the scores agree between seeds, settings and methods: the table of agreement.csv."""
+        """Return how far the scores agree between seeds, settings and methods: the table of agreement.csv.
+
+        Its figures are means over ``pairs`` of runs.
+
+        - ``between``: what differs: the seeds, one flag, both, or the methods.
+        - ``correlation``: Spearman's correlation of the scores, over the samples that both runs have.
+        - ``magnitude_correlation``: the same for the magnitudes, where triage ranks by them.
+        - ``overlap``: the samples that both keep, as a share of those that either keeps.
+        - ``random_overlap``: the same if one side is pruned by random scores.
+        - ``ceiling``: the lower of both settings' own correlations between seeds.
+        - ``gap_low``, ``gap_high``: the 95 % interval of ``ceiling`` minus ``correlation``, by a jackknife over the
+          seeds. ``gap_p`` is its p-value after Holm's correction.
+        """
         from decentralized.visualization.experiment_page import find_agreement
 
         if (table := find_agreement(self._path)) is None:
@@ -84,15 +96,23 @@ class Experiment:
         return table
 
     def plot(
-        self, name: str | None = None, *, names: Mapping[str, str] | Sequence[str] | None = None, width: float = 6.8
+        self,
+        name: str | None = None,
+        *,
+        names: Mapping[str, str] | Sequence[str] | None = None,
+        width: float = 6.8,
+        methods: str | Sequence[str] = (),
+        curves: str | None = None,
     ) -> Figure:
         """Return a Matplotlib figure with a panel for each setting. Its ``get_label()`` returns the caption.
 
         - ``name``: "accuracy" draws the test result against the kept share, and is the default with several shares.
-          "loss" draws the test loss over the epochs, and the final test results beside it. "agreement" draws
-          that table.
+          "loss" draws the test loss over the epochs, and for up to eight panels the final test results beside it.
+          "agreement" draws that table.
         - ``names``: new names of curves, as in ``{"my_score": "Ours"}``.
         - ``width``: in inches. 3.4 fits one column of many journals.
+        - ``methods``: draw only these prunings, in one panel, as in ``["if/triage", "el2n/ccs", "random"]``.
+        - ``curves``: "workers" draws the mean of the workers' own models. "accuracy" also takes "worst_worker".
         """
         from decentralized.visualization.experiment_agreement import draw_agreement
         from decentralized.visualization.experiment_figures import PLOTS, draw_accuracy, draw_experiment
@@ -101,12 +121,15 @@ class Experiment:
             name = "accuracy" if len({setting.share for setting in self._settings}) > 1 else "loss"
         if name not in PLOTS:
             raise unknown_name("plot", name, PLOTS)
+        if name == "agreement" and (methods or curves):
+            raise UsageError("the agreement is drawn for all methods: leave out methods= and curves=.")
+        methods = [methods] if isinstance(methods, str) else methods
         with name_keywords():
             if name == "agreement":
                 return show_in_notebooks(draw_agreement(self.agreement, width))
             if name == "accuracy":
-                return show_in_notebooks(draw_accuracy([self._path], width, names))
-            return show_in_notebooks(draw_experiment([self._path], None, width, names))
+                return show_in_notebooks(draw_accuracy([self._path], width, names, methods, curves))
+            return show_in_notebooks(draw_experiment([self._path], curves, width, names, methods=methods))
 
     def __getattr__(self, name: str) -> Any:
         """Answer as a Run, which version 0.4 opened for the seeds of an experiment with one setting."""

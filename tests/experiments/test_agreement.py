@@ -11,7 +11,7 @@ from scipy.stats import spearmanr
 
 import decentralized as dl
 from decentralized.experiments import cell_needs
-from decentralized.experiments.agreement import measure_overlap, tabulate_agreement
+from decentralized.experiments.agreement import Comparison, measure_gaps, measure_overlap, tabulate_agreement
 from decentralized.experiments.pruning_grid import plan_experiment
 from decentralized.storage.folder_reader import RunFolder
 from decentralized.storage.score_files import read_scores, write_scores
@@ -19,7 +19,13 @@ from decentralized.training.storage.run_folder import name_run
 from decentralized.utils.config.parser import parse
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.visualization import plot_command
-from decentralized.visualization.experiment_agreement import COLUMNS, describe_agreement, draw_agreement
+from decentralized.visualization.experiment_agreement import (
+    COLUMNS,
+    Between,
+    describe_agreement,
+    draw_agreement,
+    read_agreement,
+)
 from decentralized.visualization.plot_utils import draw_stage_losses
 from decentralized.visualization.report import write_report
 from tests.command import arguments, load, prune, train
@@ -62,6 +68,8 @@ def test_a_run_names_its_variant_and_is_pruned_by_its_recipe(tmp_path, capsys):
     folder = prune(tmp_path, "--no-quiet", "--stage1_dir", stage.parent, "--train_ratio", "0.8", "--no-control")
     assert "variant   published pruning" in capsys.readouterr().err
     assert load(folder / "comparison.json")["selection"] == "top"
+    prune(tmp_path, "--no-quiet", "--stage1_dir", stage.parent, "--selection", "ccs", "--no-control")
+    assert "variant   published pruning" in capsys.readouterr().err
     train(tmp_path, "--no-quiet", "--recipe", "published", "--worker_weights", "samples", name="mixed")
     assert "our training, because of --worker_weights samples" in capsys.readouterr().err
 
@@ -159,15 +167,53 @@ def test_a_single_method_is_drawn():
     assert line.get_xydata().tolist() == [[0.5, 0.0]]
 
 
-@pytest.mark.parametrize(("across", "is_same_split"), itertools.product([0.49, 0.2], [True, False]))
-def test_one_line_holds_the_settings_against_the_seeds(across, is_same_split):
-    rows = [("seeds", "a", "a", 0.4), ("seeds", "b", "b", 0.6), ("settings and seeds", "a", "b", across)]
-    table = pd.DataFrame([*rows, ("settings", "a", "b", 0.9)], columns=["between", *COLUMNS[2:5:2], "correlation"])
-    [line] = describe_agreement(table.assign(method="if", other_method="if", is_same_split=is_same_split))
-    assert ("differ by more" in line) == (across < 0.4) and f"0.50 between seeds, and {across:.2f}" in line
-    assert ("--split_seed" in line) != is_same_split
-    noise = table.assign(method="if", other_method="if", is_same_split=True, correlation=table.correlation / 10)
-    assert "too little to compare" in describe_agreement(noise)[0]
+def tabulate_two_settings(generator, ceilings, across, seeds=3):
+    """Return the agreement of the settings a and b. Each run has its own luck, which all its pairs share."""
+    luck = dict(zip("ab", generator.normal(0, 0.01, (2, seeds)), strict=True))
+    correlations = {}
+    for (first, second), mean in zip(("aa", "bb", "ab"), (*ceilings, across), strict=True):
+        pairs = itertools.combinations if first == second else itertools.permutations
+        comparison = Comparison(Between.SEEDS if first == second else Between.BOTH, "if", first, "if", second)
+        correlations[comparison] = {
+            (s, t): mean + luck[first][s] + luck[second][t] + generator.normal(0, 0.005)
+            for s, t in pairs(range(seeds), 2)
+        }
+    gaps = measure_gaps(correlations)
+    rows = [
+        key._asdict() | {"correlation": np.mean(list(values.values())), "is_same_split": True} | gaps.get(key, {})
+        for key, values in correlations.items()
+    ]
+    return pd.DataFrame(rows, columns=COLUMNS)
+
+
+@pytest.mark.parametrize(
+    ("ceilings", "across", "seeds", "verdict"),
+    [((0.44, 0.58), 0.45, 3, "do not measurably differ"), ((0.44, 0.58), 0.2, 3, "differ by more than the seeds do"),
+     ((0.44, 0.58), 0.2, 2, "it takes three seeds"), ((0.04, 0.58), 0.02, 3, "too little to compare")],
+)  # fmt: skip
+def test_one_line_holds_the_settings_against_the_lower_ceiling(ceilings, across, seeds, verdict):
+    table = tabulate_two_settings(np.random.default_rng(0), ceilings, across, seeds)
+    [line] = describe_agreement(table)
+    assert verdict in line.partition(":")[2 if min(ceilings) < 0.2 else 0] and "--split_seed" not in line
+    assert ("measurably" in line) == (across == 0.45) and f"{table.correlation[0]:.2f}" in line
+    assert ("]" in line) == ("differ" in verdict)
+    assert "--split_seed" in describe_agreement(table.assign(is_same_split=False))[0]
+
+
+@pytest.mark.slow
+def test_equal_settings_are_seldom_told_apart():
+    generator = np.random.default_rng(0)
+    gaps = pd.concat(tabulate_two_settings(generator, (0.6, 0.6), 0.6)[2:] for _ in range(200))
+    assert (gaps.gap_low > 0).mean() <= 0.05
+
+
+def test_an_older_file_opens_without_a_verdict_and_rows_name_their_settings(tmp_path):
+    table = tabulate_two_settings(np.random.default_rng(0), (0.6, 0.6), 0.3)
+    table.loc[3] = table.loc[0].to_dict() | {"between": "methods", "other_method": "dice"}
+    table.loc[:, :"random_overlap"].to_csv(tmp_path / "agreement.csv", index=False)
+    older = read_agreement(tmp_path / "agreement.csv")
+    assert describe_agreement(older)[0].startswith("rank correlation of the scores between seeds: IF 0.")
+    assert draw_agreement(older, 6).axes[0].get_yticklabels()[-1].get_text() == "IF and DICE: a"
 
 
 @pytest.mark.slow

@@ -4,6 +4,7 @@ import itertools
 import shutil
 import subprocess
 
+import numpy as np
 import pytest
 
 import decentralized as dl
@@ -12,7 +13,7 @@ from decentralized.storage.run_files import read_json, write_json
 from decentralized.storage.run_result import Metric
 from decentralized.visualization import plot_command
 from decentralized.visualization.drawing.picture import Picture
-from decentralized.visualization.experiment_figures import describe_verdicts, draw_experiment, list_notes
+from decentralized.visualization.experiment_figures import describe_verdicts, draw_accuracy, draw_experiment, list_notes
 from decentralized.visualization.experiment_page import make_report
 from decentralized.visualization.experiment_results import ALL, read_settings
 from decentralized.visualization.experiment_table import format_table, write_csv, write_latex
@@ -52,7 +53,7 @@ def write_table(record_path):
 def test_a_varied_factor_has_a_column_and_a_constant_is_stated_once(tmp_path):
     text = write_table(make_record(tmp_path, "experiment.json", {"mode": ["ring", "all"], "alpha": ["0.1", "1"]}))
     assert text.count("triage") == text.count(r"\begin{tabular}") == 1 and "\ngraph & alpha & kept & " in text
-    assert "\nall-to-all & 0.1 & 30\\% & $90.5 \\pm 0.7$ & " in text and text.count(r"\mathbf") == 8
+    assert "\nall-to-all & 0.1 & 30\\% & $90.5 \\pm 0.7$ & " in text
     text = write_table(make_record(tmp_path, "experiment.json", {"mode": ["ring", "all"]}, shares=[0.3]))
     assert "\nall-to-all & $" in text and r"30\% kept" in text
 
@@ -67,15 +68,58 @@ def test_a_wide_table_goes_on_below_and_fits_the_page(tmp_path):
         assert r"Overfull \hbox" not in log
 
 
+def test_each_part_of_a_table_has_the_controls_and_whole_names(tmp_path):
+    text = write_table(make_record(tmp_path, "experiment.json", {}, (*METHODS, "kfac", "el2n", "ideas.disagree")))
+    assert text.count(r"\begin{tabular}") == text.count("& all samples & random & scores &") == 2
+    assert "& ideas.disagree " in text
+
+
+def test_every_curve_of_the_accuracy_has_its_bars(tmp_path):
+    [axes] = draw_accuracy([make_record(tmp_path, "experiment.json", {})]).axes
+    lengths = [np.ptp(bar[:, 1]) for bars in axes.collections for bar in bars.get_segments()]
+    of_all_samples = np.ptp(axes.lines[1].get_ydata())
+    assert [*lengths, of_all_samples] == pytest.approx([2 * np.std([0, 0.01], ddof=1)] * 11)
+
+
+@pytest.mark.slow
+@pytest.mark.ci_every(2)
+@pytest.mark.parametrize("alphas", [12, 25, 8, 4])
+def test_the_losses_of_a_large_sweep_fit_a_page(tmp_path, alphas):
+    axes = {"alpha": list(map(str, range(alphas)))}
+    path = make_record(tmp_path, "experiment.json", axes, ["if"], [0.3], has_curves=True)
+    assert draw_experiment([path], width=6.8, has_both=True).get_figheight() < 8.5
+
+
+def test_chosen_methods_of_several_experiments_share_a_panel_and_a_table(tmp_path, draw, capsys):  # noqa: F811
+    ours, base = tmp_path / "ours", tmp_path / "base"
+    make_record(ours, "experiment.json", {"alpha": ["0.10", "1"]})
+    record = read_json(make_record(base, "experiment.json", {}, ["random", "if", "dice_published"]))
+    for run in record["runs"]:
+        make_stage(base / run["folder"], "stage1", 3, alpha=0.1)
+        for stage in run["stages"]:
+            stage["selection"] = stage["selection"] and "top"
+    write_json(base / "experiment.json", record)
+    chosen = ours, base, "--methods", "if/triage", "dice/base", "--out"
+    both, _ = draw(*chosen, tmp_path / "both.pdf", "--plot", "accuracy").axes
+    labels = [f"{ALL} (ours)", f"{ALL} (base)", "IF, triage (ours)", "published DICE, top (base)"]
+    assert both.get_legend_handles_labels()[1] == labels and both.get_title("left") == "alpha 0.1"
+    assert plot_command.main(list(map(str, [*chosen, tmp_path / "both.tex"]))) == 0
+    text = (tmp_path / "both.tex").read_text()
+    assert "\n0.1 & ours & 30\\% & triage & $" in text and "\n0.1 & base & 30\\% & top & $" in text
+    assert "Delete" not in text
+    for words, cause in ([*chosen[:3], "if/ccs", "--out", "x.tex"], "if/top/base"), ([ours, tmp_path], "no experiment"):
+        assert plot_command.main(list(map(str, words))) == 2 and cause in capsys.readouterr().err
+
+
 @pytest.mark.parametrize("plot", ["accuracy", "loss"])
-def test_a_figure_has_its_caption_outside_and_bands_for_the_methods(tmp_path, draw, plot):  # noqa: F811
+def test_a_figure_has_its_caption_outside_and_a_look_for_each_curve(tmp_path, draw, plot):  # noqa: F811
     make_record(tmp_path, "experiment.json", {}, has_curves=True)
     figure = draw(tmp_path, "--plot", plot, "--out", tmp_path / "figure.pdf")
     assert not figure.get_suptitle() and not figure.legends[0].get_title().get_text()
     assert "2 seeds" in figure.get_label() and "triage" in figure.get_label()
     axes = figure.axes[0]
-    assert len(axes.collections) == 3 and not axes.patches and not axes.child_axes
-    looks = [(line.get_color(), line.get_marker()) for line in axes.lines]
+    assert len(axes.collections) == {"accuracy": 5, "loss": 3}[plot] and not axes.patches and not axes.child_axes
+    looks = [(line.get_color(), line.get_marker()) for line in axes.get_legend_handles_labels()[0]]
     assert [len(set(values)) for values in zip(*looks, strict=True)] == [6, 6]
 
 
@@ -93,7 +137,7 @@ def test_a_folder_draws_the_curves_of_all_its_experiments_and_a_record_its_own(t
     make_record(tmp_path, "experiment-3.json", {}, ["random", "if"], ending="_global", has_curves=True)
     figure = draw(tmp_path, "--plot", "accuracy", "--names", "DICE=Ours")
     assert read_legend(figure) == [ALL, "random", "IF", "IF (experiment-3)", "Ours"]
-    assert [len(line.get_xdata()) for line in figure.axes[0].lines[1:]] == [3, 3, 2, 2]
+    assert [len(line.get_xdata()) for line in figure.axes[0].get_legend_handles_labels()[0][1:]] == [3, 3, 2, 2]
     assert read_legend(draw(first, "--plot", "accuracy")) == [ALL, "random", "IF"]
     shutil.rmtree(tmp_path / "run0/stage2_dice_0.9")
     assert [len(axes.lines) for axes in draw(tmp_path, "--width", 5).axes[::2]] == [4, 5]

@@ -8,10 +8,11 @@ import scipy.stats
 
 from decentralized.storage.run_result import Metric
 from decentralized.utils.errors import UsageError
-from decentralized.utils.significance import Difference, correct_by_holm, estimate_detectable, subtract_seeds
+from decentralized.utils.significance import correct_by_holm, subtract_seeds
 from decentralized.visualization.drawing.panel_grid import rename_curves
 from decentralized.visualization.experiment_results import read_settings
 from decentralized.visualization.experiment_table import format_table
+from decentralized.visualization.experiment_verdict import judge_methods, tabulate_verdicts
 
 
 def make_stage(method, value, selection=None, share=0.6):
@@ -49,7 +50,9 @@ def test_equal_methods_seldom_get_a_mark_and_a_large_gain_usually_does():
 def test_the_gain_of_the_selection_is_not_credited_to_the_scores():
     experiment = simulate(np.random.default_rng(0), 5)
     table = format_table(read_settings(Path(), experiment), experiment)
-    assert "(+)" not in table and "from random scores" in table
+    assert not list_marks(experiment) and "from random scores" in table
+    [[head, *rows]] = tabulate_verdicts(judge_methods(read_settings(Path(), experiment))).values()
+    assert {name for row in rows for name, cell in zip(head, row, strict=True) if "(" in cell} == {"against random"}
     assert "gains without real scores: +6." in table and "for cover with its label check" in table
 
 
@@ -57,6 +60,18 @@ def test_the_legend_says_when_marks_compare_with_random():
     experiment = simulate(np.random.default_rng(0), 5, methods=["IF"])  # as format 10 stored it
     table = format_table(read_settings(Path(), experiment), experiment)
     assert "better than random, " in table and "random scores were not trained" in table
+
+
+def test_the_legend_names_the_test_of_a_row_that_has_one_seed_left():
+    experiment = simulate(np.random.default_rng(0), 2)
+    del experiment["runs"][1]
+    for stage in experiment["runs"][0]["stages"]:
+        stage["over_random_scores"] = [-0.1, -0.12, -0.08]
+    table = format_table(read_settings(Path(), experiment), experiment)
+    assert "(-)" in table and "(over the test samples, at 5 %" in table and "paired by seed" not in table
+    experiment["runs"] += simulate(np.random.default_rng(1), 3)["runs"][-1:]
+    table = format_table(read_settings(Path(), experiment), experiment)
+    assert "(paired by seed, but over the test samples in a cell with one seed" in table
 
 
 def test_holm_by_hand():
@@ -74,13 +89,6 @@ def test_equal_differences_get_the_interval_of_the_test_samples(seeds):
     difference = subtract_seeds((hits + 1) / 359, hits / 359, [(1 / 359, -0.01, 0.016)] * seeds)
     assert difference.interval == pytest.approx((1 / 359, -0.01, 0.016)) and difference.p_value > 0.5
     assert subtract_seeds((hits + 1) / 359, hits / 359, [None] * seeds).p_value == 1
-
-
-@pytest.mark.parametrize("freedom", [2, 4, 30])
-def test_the_detectable_difference_is_found_four_times_in_five(freedom):
-    difference = Difference((0, -1, 1), freedom)
-    shift = estimate_detectable(difference, 6) / difference.standard_error
-    assert scipy.stats.nct.sf(scipy.stats.t.isf(0.025 / 6, freedom), freedom, shift) == pytest.approx(0.8, abs=0.08)
 
 
 def test_curves_are_renamed_by_pairs_or_in_order():

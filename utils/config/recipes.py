@@ -13,6 +13,7 @@ from decentralized.utils.registry import AUTO
 PUBLISHED, SKEWED = "published", "skewed"
 PUBLISHED_TRAINING = {"worker_weights": "equal", "batches": "equal", "batch_norm": "local", "logit_adjustment": 0.0}
 PUBLISHED_PRUNING = {"score_formula": "published", "objective": "loss", "selection": "top"}
+PUBLISHED_SELECTIONS = ("top", "ccs", "dual", "herding", "kcenter")
 
 
 def follow_recipe(config: Any) -> Any:

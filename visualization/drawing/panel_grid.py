@@ -22,6 +22,7 @@ Names = Mapping[str, str] | Sequence[str] | None  # new names by the old ones, a
 NARROWEST = 1.35  # inches of a panel
 MOST_COLUMNS = 4
 TEXT_WIDTH = 5.5  # inches of the text in many papers with one column
+PANELS_HEIGHT, LOWEST = 7.0, 1.15  # inches that a page leaves for all panels, and of one of them
 
 
 def choose_width(panels: int) -> float:
@@ -31,7 +32,7 @@ def choose_width(panels: int) -> float:
 
 def count_columns(panels: int, width: float) -> int:
     """Return how many panels stand side by side, so that the rows are few and about equally full."""
-    if panels == MOST_COLUMNS and 2 * NARROWEST <= width <= TEXT_WIDTH:  # in one row, their titles would break
+    if panels == MOST_COLUMNS and 2 * NARROWEST <= width <= 2 * ONE_COLUMN:  # in one row, their titles would break
         return 2
     rows = math.ceil(panels / max(1, min(MOST_COLUMNS, int(width / NARROWEST))))
     return math.ceil(panels / rows)
@@ -42,13 +43,16 @@ def choose_font_size(columns: int, width: float) -> int:
     return 9 if width > 5 and width / columns > 3 else 7
 
 
-def add_panels(titles: Sequence[str], width: float, widths: Sequence[float] = (1,)) -> Figure:
+def add_panels(titles: Sequence[str], width: float, widths: Sequence[float] = (1,), abreast: int = 0) -> Figure:
     """Return a figure of this width in inches. Each title gets empty panels side by side, of these relative
-    ``widths``, and stands above the first."""
+    ``widths``, and stands above the first. So many titles stand ``abreast``, if they then fit a page."""
     groups = count_columns(len(titles), width / sum(widths))
+    if 1 < abreast <= width / sum(widths) / NARROWEST and len(titles) / abreast <= PANELS_HEIGHT / LOWEST:
+        groups = abreast
     rows = math.ceil(len(titles) / groups)
     columns = groups * len(widths)
-    figure = Figure(figsize=(width, 0.3 + rows * min(3.4, max(1.6, 0.7 * width / columns))))
+    height = min(3.4, max(1.6, 0.7 * width / columns), max(LOWEST, PANELS_HEIGHT / rows))
+    figure = Figure(figsize=(width, 0.3 + rows * height))
     grid = figure.add_gridspec(rows, columns, width_ratios=[*widths] * groups)
     points = choose_font_size(columns, width) + 1
     for place in range(len(titles) * len(widths)):

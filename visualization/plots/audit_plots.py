@@ -15,7 +15,7 @@ from decentralized.storage.pruning_sentences import describe_stage2_training, na
 from decentralized.storage.schema import Audit, Sweep
 from decentralized.visualization.drawing.fonts import plain
 from decentralized.visualization.drawing.measures import LOSS, Measure
-from decentralized.visualization.drawing.method_looks import CONTROLS, style_method, style_methods
+from decentralized.visualization.drawing.method_looks import style_method, style_methods
 from decentralized.visualization.drawing.panel_grid import Names
 from decentralized.visualization.drawing.style import BLACK, GREY, power_ticks, styled
 from decentralized.visualization.plots.share_curves import Level, ShareCurve, SharePanel, draw_share_panels
@@ -93,8 +93,7 @@ def draw_sweep(sweep: Sweep, width: float = 6.8, names: Names = None) -> Figure:
     looks = style_methods(list(sweep["methods"]))
     for (name, method), look in zip(sweep["methods"].items(), looks, strict=True):
         label = spell_method(name, sweep.get("is_centred"))
-        curve = ShareCurve(label, sweep["ratios"], method["mean_R"], method["deviation_R"], look, name in CONTROLS)
-        curves.append(curve)
+        curves.append(ShareCurve(label, sweep["ratios"], method["mean_R"], method["deviation_R"], look))
     unpruned = dict(zip(name_unpruned(sweep).values(), (sweep["stage1"], sweep.get("equal_steps")), strict=True))
     levels = [Level(name, result["mean"], result["deviation"]) for name, result in unpruned.items() if result]
     notes = [describe_stage2_training(sweep)]

@@ -19,6 +19,7 @@ from decentralized.storage.pruning_sentences import spell_method
 from decentralized.storage.run_files import PathLike, read_confusion
 from decentralized.storage.stage_folders import is_stage, seeds_of, stages_of
 from decentralized.utils.registry import PLOTS
+from decentralized.visualization.drawing.failed_figure import warn_of_failure
 from decentralized.visualization.drawing.picture import Picture
 from decentralized.visualization.drawing.redrawing import is_up_to_date, pause_garbage_collection
 from decentralized.visualization.drawing.style import add_owner_key, save
@@ -197,7 +198,8 @@ def draw_figures(stage: PathLike) -> dict[str, Figure]:
     """Draw the figures of a stage directory, by name. Raises UsageError where it is not one, or a record is damaged."""
     path = Path(stage)
     RunFolder(path).check_stage()
-    return dict(_draw("stage", Records(path.parent, path)))
+    figures = {name: draw() for name, _, draw in _find("stage", Records(path.parent, path))}
+    return {name: figure for name, figure in figures.items() if figure is not None}
 
 
 def list_figures(folder: PathLike) -> dict[str, Callable[[], Figure | None]]:
@@ -246,15 +248,19 @@ def plot_folder(folder: PathLike, stage: PathLike | None = None, written: Collec
     written: draw only figures of these records, unless they are up to date
     """
     run = Records(Path(folder), Path(stage) if stage else None)
-    if written is not None:
-        return _update("run", run, run.folder, written)
-    with pause_garbage_collection():
-        return [save(figure, run.folder / f"{name}.png") for name, figure in _draw("run", run)]
+    return _update("run", run, run.folder, written, is_forced=written is None)
 
 
-def _update(of: str, run: Records, folder: Path, written: Collection[Path] | None = None, only: str = "") -> list[Path]:
+def _update(
+    of: str,
+    run: Records,
+    folder: Path,
+    written: Collection[Path] | None = None,
+    only: str = "",
+    is_forced: bool = False,
+) -> list[Path]:
     """Write the figures that are not up to date into a folder. Return their paths, and those of the others. ``only``:
-    the name of a single figure."""
+    the name of a single figure. ``is_forced``: none counts as up to date."""
     of_training = [path for path in run.stage.glob("*") if path.is_file()]
     of_training.append(run.run_folder.alone.summary_path)
     stages = [RunFolder(stage) for one in (run.folder, *seeds_of(run.folder)) for stage in stages_of(one)]
@@ -267,22 +273,18 @@ def _update(of: str, run: Records, folder: Path, written: Collection[Path] | Non
             if name in FIGURES and FIGURES[name].has_all_stages:
                 records = [*records, *of_stages]
             picture = folder / f"{name}.png"
-            if _is_built_in(name) and is_up_to_date(picture, [*records, *of_training]):
+            if not is_forced and _is_built_in(name) and is_up_to_date(picture, [*records, *of_training]):
                 pictures.append(picture)
-            elif (figure := draw()) is not None:
-                pictures.append(save(figure, picture))
+                continue
+            with warn_of_failure(picture):
+                if (figure := draw()) is not None:
+                    pictures.append(save(figure, picture))
     return pictures
 
 
 def _is_built_in(name: str) -> bool:
     """Return whether a figure is one of this file. That of a user may change with its code, or read any file."""
     return any(fnmatchcase(name, pattern) and FIGURES.get(pattern) is plot for pattern, plot in BUILT_IN.items())
-
-
-def _draw(of: str, run: Records) -> Iterator[tuple[str, Figure]]:
-    for name, _, draw in _find(of, run):
-        if (figure := draw()) is not None:
-            yield name, figure
 
 
 def _find(of: str, run: Records) -> Iterator[tuple[str, list[Path], Callable[[], Figure | None]]]:

@@ -7,20 +7,25 @@ from __future__ import annotations
 
 import itertools
 from collections.abc import Sequence
-from typing import NamedTuple
+from typing import NamedTuple, cast
 
 import numpy as np
+from matplotlib.artist import Artist
 from matplotlib.axes import Axes
 from matplotlib.figure import Figure
 from matplotlib.ticker import MaxNLocator, PercentFormatter
+from matplotlib.transforms import offset_copy
 from numpy.typing import ArrayLike
 
-from decentralized.visualization.drawing.bands import choose_bands, describe_bands
 from decentralized.visualization.drawing.captions import add_caption
 from decentralized.visualization.drawing.measures import Measure, metric_scale
 from decentralized.visualization.drawing.method_looks import Look
 from decentralized.visualization.drawing.panel_grid import Names, add_panels, finish_panels, rename_curves, share_scales
 from decentralized.visualization.drawing.style import BLACK, note, styled
+
+BARS: Look = {"elinewidth": 0.8, "capsize": 1.5, "capthick": 0.8}
+SHIFT = 3.0  # points between the marks of one share
+WIDEST_SHIFT = 0.07  # of a panel's width, between the outer ones
 
 
 class Level(NamedTuple):
@@ -39,7 +44,6 @@ class ShareCurve(NamedTuple):
     mean_R: ArrayLike
     deviation_R: ArrayLike | None
     look: Look
-    is_control: bool = False
 
 
 class SharePanel(NamedTuple):
@@ -49,6 +53,7 @@ class SharePanel(NamedTuple):
     metric: Measure
     levels: Sequence[Level]
     curves: Sequence[ShareCurve]
+    whose: str = ""  # if the results are not those of the averaged model
 
 
 @styled
@@ -59,37 +64,43 @@ def draw_share_panels(
     levels = [level.label for panel in panels for level in panel.levels]
     labels = rename_curves(levels + [curve.label for panel in panels for curve in panel.curves], names)
     figure = add_panels([panel.title for panel in panels], width)
-    bands = []
+    dashes = dict(zip(dict.fromkeys(levels), itertools.cycle([":", "-.", "--"])))
     for axes, panel in zip(figure.axes, panels, strict=True):
-        has_band = choose_bands([True] * len(panel.levels) + [curve.is_control for curve in panel.curves])
-        bands += has_band
-        for level, dashes in zip(panel.levels, itertools.cycle([":", "-.", "--"])):
-            axes.axhline(level.mean, color=BLACK, linewidth=1.1, linestyle=dashes, label=labels[level.label])
-            if level.deviation is not None and has_band[0]:
-                ends = level.mean - level.deviation, level.mean + level.deviation
-                axes.axhspan(*ends, color=BLACK, alpha=0.06, linewidth=0)
-        for curve, is_banded in zip(panel.curves, has_band[len(panel.levels) :], strict=True):
-            draw_curve(axes, curve if is_banded else curve._replace(deviation_R=None), labels[curve.label])
-        axes.set(xlabel="samples kept", ylabel=panel.metric.label("test"))
+        for place, level in enumerate(panel.levels):
+            draw_level(axes, level, labels[level.label], dashes[level.label], place)
+        step = min(SHIFT, WIDEST_SHIFT * axes.get_position().width * 72 * width / max(1, len(panel.curves) - 1))
+        for place, curve in enumerate(panel.curves):
+            draw_curve(axes, curve, labels[curve.label], shift=step * (place - (len(panel.curves) - 1) / 2))
+        axes.set(xlabel="samples kept", ylabel="\n".join(filter(None, [panel.metric.label("test"), panel.whose])))
         mark_shares(axes, sorted({share for curve in panel.curves for share in np.ravel(curve.shares_R)}))
+        low, high = axes.get_xlim()
+        axes.set_xlim(low - 0.05 * (high - low), high + 0.12 * (high - low))  # for the shifts, and the levels' bars
     for axes in share_scales(figure.axes, [panel.metric.label("test") for panel in panels]).values():
         metric_scale(axes, panels[figure.axes.index(axes)].metric)
-    return add_caption(finish_panels(figure), [*describe_bands(seeds, bands), *notes])
+    spread = f"mean ± standard deviation of {seeds} seeds" if seeds > 1 else "one seed"
+    return add_caption(finish_panels(figure), [spread, "the marks of one share stand side by side", *notes])
 
 
-def draw_curve(axes: Axes, curve: ShareCurve, label: str) -> None:
-    """Draw the means with their band, or with a bar where there is one share."""
+def draw_level(axes: Axes, level: Level, label: str, dashes: str, place: int) -> None:
+    """Draw a line across the panel, with its bar at the right end."""
+    axes.axhline(level.mean, color=BLACK, linewidth=1.1, linestyle=dashes, label=label)
+    if level.deviation is not None and np.isfinite(level.deviation):
+        ends = level.mean - level.deviation, level.mean + level.deviation
+        x = 0.98 - 0.03 * place
+        axes.plot([x, x], ends, "_-", color=BLACK, linewidth=0.8, markersize=3, transform=axes.get_yaxis_transform())
+
+
+def draw_curve(axes: Axes, curve: ShareCurve, label: str, shift: float) -> None:
+    """Draw the means with their bars. They are moved to the right by ``shift`` points, so that no bar hides another."""
     order_R = np.argsort(curve.shares_R)
     shares_R, mean_R = np.take(curve.shares_R, order_R), np.take(curve.mean_R, order_R)
-    axes.plot(shares_R, mean_R, label=label, linewidth=1.3, markersize=4, **curve.look)
-    if curve.deviation_R is None:
-        return
-    deviation_R = np.take(curve.deviation_R, order_R)
-    ends = mean_R - deviation_R, mean_R + deviation_R
-    if len(shares_R) > 1:
-        axes.fill_between(shares_R, *ends, color=curve.look["color"], alpha=0.08, linewidth=0)
-    else:
-        axes.vlines(shares_R, *ends, color=curve.look["color"], linewidth=1)
+    artists: list[Artist] = [*axes.plot(shares_R, mean_R, label=label, linewidth=1.1, markersize=3.5, **curve.look)]
+    if curve.deviation_R is not None:
+        deviation_R = np.take(curve.deviation_R, order_R)
+        bars = axes.errorbar(shares_R, mean_R, deviation_R, fmt="none", color=curve.look["color"], **BARS)
+        artists += bars.get_children()
+    for artist in artists:  # only now, because the limits of the panel ignore what is drawn with another transform
+        artist.set_transform(offset_copy(axes.transData, cast(Figure, axes.figure), x=shift, units="points"))
 
 
 def mark_shares(axes: Axes, shares: Sequence[float]) -> None:

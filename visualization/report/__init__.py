@@ -18,13 +18,15 @@ if TYPE_CHECKING:
 
 def draw_run(run_dirs: Sequence[PathLike], folder: PathLike) -> Path:
     """The plots of each run (a seed each), one of all seeds, and the report, whose path is returned."""
+    from decentralized.visualization.drawing.failed_figure import warn_of_failure
     from decentralized.visualization.plots.figures import update_plots
     from decentralized.visualization.plots.several_runs import plot_seeds
 
     for run_dir in run_dirs:
         update_plots(run_dir)
     if len(run_dirs) > 1:
-        plot_seeds(run_dirs, Path(folder, "seeds.png"))
+        with warn_of_failure(picture := Path(folder, "seeds.png")):
+            plot_seeds(run_dirs, picture)
         return write_report(folder)
     return write_report(folder, *run_dirs)
 

@@ -275,12 +275,12 @@ def test_sweep_has_a_line_a_method_and_one_for_no_pruning(deviations, tmp_path):
     figure = draw_stored_sweep(sweep)
     assert_legible(figure)
     (axes,) = figure.axes
-    full, *curves = axes.lines
-    assert len(curves) == 4 and len(axes.collections) == 3 * deviations
+    full, *curves = axes.get_legend_handles_labels()[0]
+    assert len(curves) == 4 and len(axes.collections) == 4 * deviations
     for k, curve in enumerate(curves):
         np.testing.assert_allclose(curve.get_xydata(), [[0.2, 0.8], [0.6, 0.9], [0.9, 0.95 - 0.01 * k]])
-    for band in axes.collections:
-        assert band.get_paths()[0].vertices[:, 1].min() == pytest.approx(0.79)
+    for bars in axes.collections:
+        assert bars.get_segments()[0][:, 1] == pytest.approx([0.79, 0.81])
     assert set(full.get_ydata()) == {0.957} and full.get_label() == "all samples"
     write_json(tmp_path / "sweep.json", sweep)
     assert [imread(path).shape[0] > 400 for path in plot_folder(tmp_path)] == [True]
@@ -294,9 +294,8 @@ def test_sweep_over_seeds_says_how_many_and_shows_the_spread_of_both_stages():
     figure = draw_stored_sweep(sweep)
     assert_legible(figure)
     (axes,) = figure.axes
-    assert figure.get_label() == "Mean ± standard deviation of 5 seeds."
-    (band,) = axes.patches
-    np.testing.assert_allclose([band.get_y(), band.get_height()], [0.953, 0.008])
+    assert figure.get_label().startswith("Mean ± standard deviation of 5 seeds.")
+    np.testing.assert_allclose(axes.lines[1].get_ydata(), [0.953, 0.961])
 
 
 # ---- node view ----------------------------------------------------------------------------------
