@@ -20,7 +20,6 @@ from scipy.spatial.distance import cdist
 from decentralized.communication.mixing_weights import Matrices, metropolis_hastings, with_own_share
 from decentralized.utils.errors import UsageError
 from decentralized.utils.random import numpy_rng
-from decentralized.utils.registry import call_extra
 
 Links = tuple[np.ndarray, np.ndarray, np.ndarray]  # of a round: i_E, j_E, weight_E
 
@@ -116,7 +115,9 @@ def from_file(num_workers: int, path: str | Path | None = None, **_: object) -> 
     Metropolis-Hastings weights. Must be (strongly) connected."""
     if path is None:
         raise UsageError("--mode file needs --topology_file FILE with an edge list or a square matrix.")
-    matrix, weighted = call_extra("read_graph_file", path, num_workers)
+    from decentralized.extras.tables.graph_files import read_topology_file
+
+    matrix, weighted = read_topology_file(path, num_workers)
     parts, part_N = connected_components(matrix, connection="strong")
     if parts > 1:
         first_other = int(np.flatnonzero(part_N != part_N[0])[0])

@@ -28,7 +28,7 @@ from decentralized.data.cache import default_cache_dir, digest_of_files, read_ca
 from decentralized.data.core.arrays import FITTING, Arrays, Owners, ReadOptions
 from decentralized.data.core.file_search import listed
 from decentralized.data.core.given_form import Unscaled, keep_form
-from decentralized.data.core.kinds import find_kind
+from decentralized.data.core.kinds import SampleKind, find_kind
 from decentralized.data.core.transforms import resize
 from decentralized.data.core.user_arrays import given
 from decentralized.data.download_lock import guard_download
@@ -42,7 +42,7 @@ from decentralized.data.readers.published import explain_file_errors, find_folde
 from decentralized.data.tasks.classification import Classification
 from decentralized.utils.errors import MissingPackage, UsageError
 from decentralized.utils.process.notes import Note, NoteKind
-from decentralized.utils.registry import DATASETS, call_extra, is_published_data, load, spell_dataset
+from decentralized.utils.registry import DATASETS, is_published_data, load, spell_dataset
 from decentralized.utils.user_code import is_own
 
 EMBEDDED = {"air": Path(__file__).parent / "air"}  # what the package brings along
@@ -186,6 +186,11 @@ class Dataset(Arrays):
     fingerprint: dict[str, Any]
     fitting_flags: dict[str, int] = field(default_factory=dict)
 
+    @property
+    def kind(self) -> type[SampleKind]:
+        """Return what the samples are: images, sequences or tokens."""
+        return find_kind(self.inputs_n.shape[1:], self.reading)
+
 
 def _usual_folder(name: str) -> Path:
     """Where a data set lies unless somebody says otherwise."""
@@ -296,7 +301,9 @@ def _dataset(name: str, arrays: Arrays, fingerprint: dict[str, Any], is_unscaled
         arrays = replace(arrays, reading=reading | {"is_unscaled": True})
         mean_C, std_C = torch.zeros_like(mean_C), torch.ones_like(std_C)
     elif arrays.reading.get("is_robust"):
-        mean_C, std_C = call_extra("scale_columns", arrays.reading)
+        from decentralized.extras.tables.columns.encoding import find_scaling
+
+        mean_C, std_C = find_scaling(arrays.reading)
     return Dataset(
         **vars(arrays), name=name, mean_C=mean_C, std_C=std_C, fingerprint=fingerprint, fitting_flags=fitting_flags
     )

@@ -20,7 +20,6 @@ from decentralized.utils.decoding import decode_text
 from decentralized.utils.digest import digest_json
 from decentralized.utils.errors import UsageError
 from decentralized.utils.files import read_bytes
-from decentralized.utils.registry import call_extra
 
 STAMP = re.compile(r"^#.*; data (\w{12}-\w{12})\s*$", re.MULTILINE)
 OWN_LIST = re.compile(rb"#.*; data \w{12}-\w{12}\r?\n([\d\r\n]*)")  # as it was written
@@ -95,4 +94,6 @@ def read_ids(flag: str, path: str, data: Arrays) -> list[int]:
         ids = list(map(int, own_list[1].split()))
         if max(ids, default=0) < len(data.targets_n):
             return ids
-    return call_extra("match_list", flag, path, data)
+    from decentralized.extras.corrections.sample_lists import match_list
+
+    return match_list(flag, path, data)

@@ -18,7 +18,6 @@ from decentralized.data.labelling.sample_list import Kind
 from decentralized.data.readers.image_folders import IMAGES
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.progress import say_once
-from decentralized.utils.registry import call_extra
 
 IDX = ("train-images-idx3-ubyte.gz", "train-images-idx3-ubyte")
 PUBLISHED = {  # files or folders, one of which is there
@@ -72,7 +71,9 @@ def _own_files(place: Path, text_column: str | None, label_column: str | None) -
     files, _ = leave_out_runs(place, files)
     if place.is_dir() and files and all(get_ending(file) in IMAGES.suffixes for file in files):
         return count_kinds({IMAGES: files})
-    return call_extra("find_readers", place, files, text_column, label_column)
+    from decentralized.extras.file_kinds import find_readers
+
+    return find_readers(place, files, text_column, label_column)
 
 
 def count_kinds(found: Mapping[Kind, Sequence[str]]) -> dict[str, str]:

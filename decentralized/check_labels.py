@@ -42,7 +42,6 @@ from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.progress import say
 from decentralized.utils.process.shell_words import quote_word
-from decentralized.utils.registry import call_extra
 from decentralized.utils.user_code import allow_all, is_own
 
 PASSED_ON = ("dataset_path", "check_with", "checked_labels", "device")  # flags that main_pruned.py has too
@@ -90,7 +89,9 @@ def check_stage(stage: Path, asked: argparse.Namespace) -> None:
         else:
             print(f"to train again without them: python main_pruned.py {flags} --wrong_labels drop (or relabel)")
     if check.judge:
-        for line in call_extra("advise_judge_network", run, check):
+        from decentralized.extras.judge.judge_advice import advise_judge_network
+
+        for line in advise_judge_network(run, check):
             print(line)
 
 if __name__ == "__main__":

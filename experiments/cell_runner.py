@@ -23,7 +23,6 @@ from decentralized.utils.config.parser import read_flags
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.command import explain_interrupt, refuse_without_memory, restore_settings
 from decentralized.utils.process.progress import bar, within
-from decentralized.utils.registry import call_extra
 
 RunCell = Callable[[Any], Any]  # gets the configuration of a cell, and returns what JSON can hold
 
@@ -52,7 +51,9 @@ def try_cells(cells: Sequence[Cell], run_cell: RunCell) -> tuple[dict[str, Any],
             work = functools.partial(run_text, run_cell, type(config))
             memory_gb = estimate_gigabytes(cells) if cluster.startswith("slurm:") else 0
             death = json.dumps({"error": "its process died, possibly out of memory", "warnings": []})
-            for k, text in call_extra("run_on_cluster", cluster, tasks, work, memory_gb, death):
+            from decentralized.extras.clusters.cluster import run_on_cluster
+
+            for k, text in run_on_cluster(cluster, tasks, work, memory_gb, death):
                 answer = json.loads(text)
                 for warning in answer["warnings"]:
                     warnings.warn(warning, stacklevel=2)

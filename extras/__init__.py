@@ -19,7 +19,7 @@
 
 The files here serve several subjects, or are a small subject themselves.
 
-Of the other folders, only the applications, the API and five documented commands import this. The core reaches
-an extra only through utils/registry.py: by a name that a flag takes, by ``SUBJECTS``, or by ``EXTRAS``.
+Of the other folders, only the applications, the API and five documented commands import this when they load. The core
+names an extra in utils/registry.py, or imports it inside the function that finds it needed.
 tests/project/test_core_alone.py deletes this folder and runs the experiment.
 """

@@ -23,7 +23,6 @@ from torch import Tensor
 
 from decentralized.attribution.method import get_title
 from decentralized.data.dataset_loader import Dataset
-from decentralized.data.display import describe_inputs
 from decentralized.data.tasks.task import NOTHING
 from decentralized.extras.tables.files import table_files as tables
 from decentralized.extras.texts.shown_texts import texts_of
@@ -291,5 +290,5 @@ def list_values(record: dict[str, Any]) -> dict[str, list[str]]:
 def describe_text(data: Dataset, sample: Tensor) -> dict[str, str]:
     """Return the beginning of a text, or the values of a row, as ``text``; nothing of other samples."""
     if has_rows(data):
-        return {"text": describe_inputs(data, sample[None])[0]}
+        return {"text": data.kind.describe(data, sample[None])[0]}
     return {"text": texts_of(data, sample[None], LONGEST_TEXT)[0]} if data.vocabulary else {}

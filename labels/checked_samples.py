@@ -14,7 +14,6 @@ from torch import Tensor
 from decentralized.labels.checked_run import CheckedRun
 from decentralized.labels.label_noise import TINY, Judgement
 from decentralized.training.core.prepared_job import Job
-from decentralized.utils.registry import call_extra
 
 FEWEST_TO_REFIT = 10  # validation samples
 
@@ -62,4 +61,8 @@ def has_picked_checks(run: CheckedRun) -> bool:
     job = run.job
     if job.dataset.checks is not None and job.dataset.checks.are_picked:
         return True
-    return can_refit(job) and call_extra("are_checks_picked", run)
+    if not can_refit(job):
+        return False
+    from decentralized.extras.checked.refit.picked_checks import are_checks_picked
+
+    return are_checks_picked(run)

@@ -47,7 +47,6 @@ from decentralized.storage.stopwatch import CHOOSING, count_time
 from decentralized.training.core.new_labels import KINDS, view_labels
 from decentralized.training.core.prepared_job import Job
 from decentralized.utils.errors import UsageError
-from decentralized.utils.registry import call_extra
 
 FEWEST_SAMPLES = 20
 FEWEST_IN_TEAM = 10  # of an owner, where the other owners tell how good the model is
@@ -155,7 +154,9 @@ def judge_together(
     needs_evidence = rule == Rule.ESTIMATED_MISTAKES
     second_check = judge_unchecked if needs_evidence else None
     is_trained_m = find_trained(record)
-    judgement, counts = call_extra("judge_by_checked", run, outputs_SmC, record.labels_m, is_trained_m, second_check)
+    from decentralized.extras.checked.refit.checked_judgement import judge_by_checked
+
+    judgement, counts = judge_by_checked(run, outputs_SmC, record.labels_m, is_trained_m, second_check)
     record = dataclasses.replace(record, judgement=judgement, wrong_counts=counts, has_check=True)
     return add_margins(record, outputs_SmC)
 
@@ -174,7 +175,9 @@ def choose_rule(job: Job, may_refit: bool = True) -> Rule:
         return Rule.OUTLIER
     if not (may_refit and can_refit(job)):  # it takes ten checked validation samples
         return Rule.NOISE_RATES
-    if call_extra("can_count_mistakes", job):
+    from decentralized.extras.checked.refit.checked_judgement import can_count_mistakes
+
+    if can_count_mistakes(job):
         return Rule.COUNTED_MISTAKES
     return Rule.ESTIMATED_MISTAKES
 

@@ -16,7 +16,6 @@ from scipy.stats import binomtest
 
 from decentralized.attribution.method import has_own_test
 from decentralized.data.core.file_search import listed
-from decentralized.data.display import describe_inputs
 from decentralized.data.tasks.task import Task
 from decentralized.labels.checked_run import has_photographs
 from decentralized.labels.checked_samples import FEWEST_TO_REFIT, can_refit, find_checked
@@ -32,7 +31,7 @@ from decentralized.storage.pruning_sentences import (
     spell_method,
 )
 from decentralized.training.core.prepared_job import Job
-from decentralized.utils.registry import AUTO, Share, call_extra
+from decentralized.utils.registry import AUTO, Share
 from decentralized.utils.statistics import measure_detection
 from decentralized.utils.wording import count_noun
 
@@ -103,7 +102,8 @@ def format_cell(value: Any, is_short: bool = False) -> str:
 def record_check(check: SampleRecord, table: pd.DataFrame) -> dict[str, Any]:
     """Return what label_check.json holds. ``table``: of :func:`tabulate_labels`."""
     places_k, found = check.order_m[:RECORDED], check.judgement
-    contents = describe_inputs(check.run.job.dataset, check.take_inputs(places_k))
+    data = check.run.job.dataset
+    contents = data.kind.describe(data, check.take_inputs(places_k))
     suspects = [
         {name: format_cell(value, is_short=True) for name, value in row.items()}
         | {"probability": row["probability"], "is_wrong": bool(found.is_wrong_m[i]), "content": content}
@@ -308,7 +308,11 @@ def describe_wrong_counts(counts: WrongCounts) -> str:
 
 def describe_spared(job: Job) -> str:
     """Return which training labels are not judged, because the checked validation samples lack their classes."""
-    labels = job.dataset.targets_n[job.train_ids[call_extra("find_spared", job)]].tolist() if can_refit(job) else []
+    if not can_refit(job):
+        return ""
+    from decentralized.extras.checked.refit.checked_judgement import find_spared
+
+    labels = job.dataset.targets_n[job.train_ids[find_spared(job)]].tolist()
     if not labels:
         return ""
     names = [job.dataset.task.names[c] for c in sorted(set(labels))]

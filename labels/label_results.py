@@ -9,7 +9,6 @@ from urllib.parse import quote
 
 import pandas as pd
 
-from decentralized.data.display import describe_inputs
 from decentralized.labels.earlier_corrections import list_corrections
 from decentralized.labels.label_listing import RECORDED, format_cell, record_check
 from decentralized.labels.review_images import locate_images, read_shown_samples
@@ -50,7 +49,7 @@ def record_review(check: SampleRecord, table: pd.DataFrame) -> dict[str, Any]:
     data, is_wrong_m = check.run.job.dataset, check.judgement.is_wrong_m
     places_k = check.order_m[: min(max(RECORDED, int(check.is_first_m.sum())), MOST_REVIEWED)]
     inputs_k = check.take_inputs(places_k)
-    contents = describe_inputs(data, inputs_k)
+    contents = data.kind.describe(data, inputs_k)
     has_pictures = data.pictures or not (data.vocabulary or any(contents))
     pictures = draw_thumbnails(read_shown_samples(check, places_k, SIDE)) if has_pictures else [""] * len(places_k)
     files = locate_images(check, places_k)

@@ -32,7 +32,7 @@ from decentralized.storage.tensor_files import read_tensors, write_tensors
 from decentralized.utils.config.pruning_flags import KnownJudge
 from decentralized.utils.digest import digest_json
 from decentralized.utils.errors import UsageError
-from decentralized.utils.registry import call_extra, is_published_data
+from decentralized.utils.registry import is_published_data
 
 Parts = dict[str, dict[str, Any]]  # the fields of each part: arrays, or what JSON holds
 
@@ -45,7 +45,9 @@ def load_record(run: FinishedRun, is_pruning: bool = False) -> SampleRecord:
     if name := run.config.check_with:
         if record.has_check:
             return report_counts(record)
-        return store_check(run, call_extra("check_with_judge", record.run, name))
+        from decentralized.extras.judge.pretrained_judge import check_with_network
+
+        return store_check(run, check_with_network(record.run, name))
     failures: list[str] = run.job.once("failed label checks", list)  # not stored: the next command may have more memory
     if is_pruning and failures:
         return replace(record, failure=failures[0])

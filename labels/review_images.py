@@ -11,7 +11,6 @@ from pathlib import Path
 
 import numpy as np
 
-from decentralized.data.display import as_plotted
 from decentralized.data.readers.image_files import Reading, read_picture
 from decentralized.labels.sample_record import SampleRecord
 from decentralized.utils.errors import UsageError
@@ -38,7 +37,7 @@ def read_shown_samples(check: SampleRecord, places_k: np.ndarray, side: int) -> 
     """Return samples as plots take them. An image [H, W, C] comes from its file if it can, whole and upright, with at
     most so many pixels a side."""
     data = check.run.job.dataset
-    shown = list(as_plotted(data, check.take_inputs(places_k)))
+    shown = list(data.kind.as_plotted(data, check.take_inputs(places_k)))
     for k, path in enumerate(locate_images(check, places_k)):
         if path is None:
             continue

@@ -41,7 +41,7 @@ from decentralized.networks.randomness import seed_global_generators
 from decentralized.networks.trial_pass import find_head as find_head
 from decentralized.utils.config.data_flags import SMALLEST_IMAGE
 from decentralized.utils.errors import UsageError, in_short
-from decentralized.utils.registry import NETWORKS, PRETRAINED, call_extra, is_of_user, load
+from decentralized.utils.registry import NETWORKS, PRETRAINED, is_of_user, load
 from decentralized.utils.user_code import choose_by_digest, choose_options, is_own, list_network_options, short
 
 SHOWN_LAYERS = 24  # of a network that lacks the one that was asked for
@@ -337,9 +337,10 @@ def build_from_blueprint(blueprint: Mapping[str, Any], num_outputs: int, input_s
     shape = tuple(blueprint.get("built_for", input_shape))
     form = blueprint.get("form")
     if "hub" in blueprint:
+        from decentralized.extras.hub.hugging_face import rebuild_network
         from decentralized.networks.architectures.smooth import smooth_layers
 
-        model = call_extra("rebuild_hub_network", blueprint["hub"], num_outputs, shape)
+        model = rebuild_network(blueprint["hub"], num_outputs, shape)
         if smooth:
             smooth_layers(model, is_partial=smooth == "partly")
         model = model if form is None else restore_form(model, form)
@@ -353,7 +354,9 @@ def build_from_blueprint(blueprint: Mapping[str, Any], num_outputs: int, input_s
     if "head" in blueprint:
         model.head_name = blueprint["head"]
     if "lora_rank" in blueprint:
-        call_extra("add_lora", model, blueprint["lora_rank"])
+        from decentralized.extras.hub.lora import add_lora
+
+        add_lora(model, blueprint["lora_rank"])
     in_precision(model, torch.float32)
     if "frozen" in blueprint:
         frozen = set(blueprint["frozen"])

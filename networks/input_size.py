@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import importlib
 
-from decentralized.utils.registry import NETWORKS, PRETRAINED, call_extra, load
+from decentralized.utils.registry import NETWORKS, PRETRAINED, load
 
 
 def read_input_size(name: str) -> int | None:
@@ -19,7 +19,9 @@ def read_input_size(name: str) -> int | None:
     if library == "timm":
         return read_timm_size(name_in_library)
     if library == "hf":
-        return call_extra("read_hub_size", name_in_library)
+        from decentralized.extras.hub.hub_image_size import read_hub_size
+
+        return read_hub_size(name_in_library)
     return None
 
 

@@ -17,7 +17,6 @@ from torch import Tensor
 
 from decentralized.attribution.method import Method, load_method
 from decentralized.data.core.batches import Samples
-from decentralized.data.display import as_plotted
 from decentralized.scoring.averaged_models import find_final_model
 from decentralized.scoring.method_limits import check_method, select_options
 from decentralized.scoring.stage1 import Stage1
@@ -47,7 +46,8 @@ class Queries:
 
     def prepare_plot(self, job: Job) -> tuple[np.ndarray, np.ndarray]:
         """Return their inputs and those of the data set as plots take them."""
-        return as_plotted(job.dataset, self.read_inputs()), as_plotted(job.dataset, job.dataset.inputs_n)
+        data = job.dataset
+        return data.kind.as_plotted(data, self.read_inputs()), data.kind.as_plotted(data, data.inputs_n)
 
 
 def select_test_samples(job: Job, ids: list[int]) -> Queries:

@@ -31,7 +31,6 @@ from decentralized.utils.digest import digest_json
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.progress import Progress, bar, ignored
 from decentralized.utils.random import derive_seed, permutations
-from decentralized.utils.registry import call_extra
 from decentralized.workers.evaluation import evaluate_rows
 from decentralized.workers.optimizers import state_size
 from decentralized.workers.worker_vision import Fleet
@@ -184,7 +183,9 @@ class StoredResults:
         folder = self.stage1.folder / "jobs" / self.path.stem
         if config.cluster or folder.is_dir():
             works = [describe_work(fleet) for fleet in fleets]
-            for i, values in call_extra("compute_elsewhere", config, kind, self.stage1.job, works, folder):
+            from decentralized.extras.clusters.cluster import compute_elsewhere
+
+            for i, values in compute_elsewhere(config, kind, self.stage1.job, works, folder):
                 self.add(fleets[i], [float(value) for value in values])
                 count_as_done(fleets[i])
         for fleet in self.list_missing(fleets):

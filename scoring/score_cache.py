@@ -23,7 +23,6 @@ from torch import Tensor
 from decentralized.attribution.if_variants import ConvergenceWarning
 from decentralized.attribution.method import Options, load_method, score_samples
 from decentralized.data.dataset_loader import Dataset
-from decentralized.data.display import describe_inputs
 from decentralized.scoring import formulas, own_methods, scoring_needs
 from decentralized.scoring.method_limits import check_classes, check_method, select_options
 from decentralized.scoring.recorded_run import RecordedRun
@@ -222,7 +221,7 @@ def write_sample_scores(
     """Write the scores of the samples that a worker has trained on. Of a table, also write the values of each row into
     the run's ``folder``, for the lists that are made from records alone."""
     if has_rows(data) and not RunFolder(folder).rows_path.is_file():
-        write_sources(folder, describe_inputs(data, data.inputs_n), RunFolder.rows_path)
+        write_sources(folder, data.kind.describe(data, data.inputs_n), RunFolder.rows_path)
     ids = (worker_n >= 0).nonzero()[:, 0]
     arrays = {"scores": scores_n[ids].numpy(), "sample_id": ids.numpy(), "worker": worker_n[ids].numpy()}
     write_scores(path, arrays, settings, seconds=seconds)

@@ -21,7 +21,6 @@ from torch import Tensor
 
 from decentralized.attribution.if_variants import load_ekfac
 from decentralized.attribution.method import load_method
-from decentralized.data.display import as_plotted, describe_inputs
 from decentralized.scoring import own_methods, scoring_needs
 from decentralized.scoring.difficulty_scores import attach_learning
 from decentralized.scoring.method_limits import (
@@ -63,7 +62,7 @@ from decentralized.utils.config.pruning_flags import IF, PruningConfig
 from decentralized.utils.digest import digest_tensors
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.progress import bar, say, within
-from decentralized.utils.registry import INFLUENCE, Share, call_extra, is_of_user
+from decentralized.utils.registry import INFLUENCE, Share, is_of_user
 from decentralized.workers.learning_record import without_learning
 
 FEW_VALIDATION_SAMPLES = 30
@@ -233,11 +232,17 @@ def open_finished_run(
     else:
         check_same_network(run_dir, job)
     if job.config.all_simple_models:
-        call_extra("add_simple_models", job, run_dir)
+        from decentralized.extras.simple_models.simple_comparison import add_simple_models
+
+        add_simple_models(job, run_dir)
     if config.check_with:
-        config = call_extra("recognize_judge", config, folder)
+        from decentralized.extras.judge.known_judges import recognize_judge
+
+        config = recognize_judge(config, folder)
     if config.has_added_checks:
-        job = call_extra("trust_held_out_labels", job)
+        from decentralized.extras.checked.added_checks import trust_held_out_labels
+
+        job = trust_held_out_labels(job)
     check_continuation(config, job)
     final = read_final_state(run_dir, job, summary)
     job.decisions.update(final.state.get("decisions", {}))
@@ -332,7 +337,9 @@ def run_stage1(
         check_lines(select_methods(config, job), job)
         scoring_needs.check_command_memory(config, job)
         if config.check_with and config.stage == 2:  # it may fail, which must show before the training
-            call_extra("try_judge", config.check_with, job)
+            from decentralized.extras.judge.judge_features import try_judge
+
+            try_judge(config.check_with, job)
 
     job = prepare_run(config, run_dir, check=check_job)
     if job is None:
@@ -418,7 +425,7 @@ def sheet_of(job: Job, scores_m: np.ndarray) -> tuple[np.ndarray, np.ndarray, np
     inputs as plots take them, strata, the scores, the samples' ids and the names of the strata."""
     data = job.dataset
     strata_n, names = data.task.strata(data.targets_n).numpy(), data.task.stratum_names(data.targets_n)
-    plotted_n = as_plotted(data, data.inputs_n)
+    plotted_n = data.kind.as_plotted(data, data.inputs_n)
     if has_rows(data):
-        plotted_n = np.array(describe_inputs(data, data.inputs_n), dtype=object)
+        plotted_n = np.array(data.kind.describe(data, data.inputs_n), dtype=object)
     return plotted_n, strata_n, scores_m, job.train_ids.numpy(), names

@@ -35,7 +35,7 @@ from decentralized.utils.config.recipes import describe_variant
 from decentralized.utils.config.skew_flags import REMEDIES, is_used
 from decentralized.utils.process.notes import NoteKind, get_kind
 from decentralized.utils.process.progress import say_changes, say_once
-from decentralized.utils.registry import NETWORKS, call_extra, is_of_user, is_published_data
+from decentralized.utils.registry import NETWORKS, is_of_user, is_published_data
 from decentralized.utils.wording import count_noun, spell_list
 
 LONGEST_TEXT = 200  # letters of each sample that a run records
@@ -53,10 +53,12 @@ def write_record(job: Job, run_dir: Path, shards: Sequence[Tensor], notes: Mappi
     write_partition(run_dir, [shard.numpy() for shard in shards])
     write_labels(run_dir, data.task.strata(data.targets_n).numpy(), data.task.stratum_names(data.targets_n))
     write_sources(run_dir, data.sources)
-    if data.vocabulary:
-        write_sources(run_dir, call_extra("spell_texts", data, data.inputs_n, LONGEST_TEXT), RunFolder.texts_path.name)
+    if texts := data.kind.spell(data, data.inputs_n, LONGEST_TEXT):
+        write_sources(run_dir, texts, RunFolder.texts_path.name)
     if data.description:
-        call_extra("write_columns", job, run_dir)
+        from decentralized.extras.tables.described_columns import write_columns
+
+        write_columns(job, run_dir)
     write_copies(job, run_dir)
     if job.config.corrections:
         store_corrections(job.config.corrections, run_dir)
@@ -96,7 +98,9 @@ def introduce_run(job: Job, rounds: int, run_dir: Path) -> None:
         if adaptation_line := describe_adaptation(job):
             say_once(adaptation_line)
         if job.dataset.description:
-            call_extra("say_columns", job)
+            from decentralized.extras.tables.described_columns import say_columns
+
+            say_columns(job)
         announce_mirroring(job)
         suggest_augmentation(job)
         if RunFolder(run_dir).is_stage1 and (amp_line := suggest_amp(job, estimate_hours(job, rounds))):

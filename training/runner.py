@@ -34,7 +34,6 @@ from decentralized.utils.config.fields import marked
 from decentralized.utils.config.new_run import check_lora, check_new_data, check_new_run
 from decentralized.utils.errors import LEDGER, UsageError, check_installed, name_flag
 from decentralized.utils.process.progress import say_once, within
-from decentralized.utils.registry import call_extra
 from decentralized.workers.parallel import distributed
 
 C = TypeVar("C", bound=Config)
@@ -83,7 +82,9 @@ def prepare_run(
     if stored.config.epochs < config.epochs:
         return lengthen_run(job, run_dir, config.epochs, config.keep_best)
     if stored.is_finished and job.config.all_simple_models:
-        distributed.run_on_rank_0(lambda: call_extra("add_simple_models", job, run_dir))
+        from decentralized.extras.simple_models.simple_comparison import add_simple_models
+
+        distributed.run_on_rank_0(lambda: add_simple_models(job, run_dir))
     if config.personal and not distributed.run_on_rank_0(RunFolder(run_dir).personal_path.is_dir):
         return dataclasses.replace(job, config=dataclasses.replace(job.config, personal=True))  # which adds them
     return None if stored.is_finished else job

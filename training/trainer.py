@@ -50,7 +50,6 @@ from decentralized.training.storage.same_run import check_same_run
 from decentralized.utils.early_stopping import EarlyStopping
 from decentralized.utils.process.held_signals import HeldSignals
 from decentralized.utils.process.progress import Progress, ignored, say
-from decentralized.utils.registry import call_extra
 from decentralized.workers.evaluation import evenly_spread, measure_outputs
 from decentralized.workers.parallel.stages import bytes_a_sample
 from decentralized.workers.worker_vision import Fleet
@@ -457,12 +456,18 @@ class Trainer:
             for observer in self.observers:
                 observer.end(summary)
             if self.config.personal:
-                call_extra("add_personal_models", self)
+                from decentralized.extras.personal.after_training import add_personal_models
+
+                add_personal_models(self)
             return summary
         end = ending.end_run(self, models, notes or {})
         for observer in self.observers:
             observer.end(end.summarize(self.job))  # before there is a summary.json: a run that has one is not continued
-        fit_personal = call_extra("prepare_personal_models", self) if ending.may_have_personal_models(self) else None
+        fit_personal = None
+        if ending.may_have_personal_models(self):
+            from decentralized.extras.personal.after_training import prepare_personal_models
+
+            fit_personal = prepare_personal_models(self)
         summary = save_result(self.job, self.fleet, end, self.run_dir, self.lead, fit_personal)
         if self.lead:  # a run with a summary.json never goes back to an earlier state
             last = self.done if self.sees_all_workers else end.rounds_trained  # --without ends a team's run anew

@@ -42,66 +42,6 @@ SUBJECTS = {  # a subclass of utils.config.subject.Subject, for the data sets th
     "air": "decentralized.extras.time_series.series_defaults:TimeSeries",
 }
 
-# The functions of extras/ that the core calls, by call_extra. The experiment on images calls none of them.
-EXTRAS = {
-    # Tables, texts and sound, where a file or a model calls for them
-    "find_readers": "decentralized.extras.file_kinds:find_readers",
-    "read_graph_file": "decentralized.extras.tables.graph_files:read_topology_file",
-    "match_list": "decentralized.extras.corrections.sample_lists:match_list",
-    "scale_columns": "decentralized.extras.tables.columns.encoding:find_scaling",
-    "keep_columns": "decentralized.extras.tables.known_columns:keep_columns",
-    "say_columns": "decentralized.extras.tables.described_columns:say_columns",
-    "write_columns": "decentralized.extras.tables.described_columns:write_columns",
-    "describe_rows": "decentralized.extras.tables.shown_rows:describe_rows",
-    "find_given_rows": "decentralized.extras.checked.given_rows:find_given_rows",
-    "spell_texts": "decentralized.extras.texts.shown_texts:texts_of",
-    "encode_texts": "decentralized.extras.texts.text_dataset:encode_texts",
-    "keep_length": "decentralized.extras.texts.known_length:keep_length",
-    "find_ignored_padding": "decentralized.extras.texts.ignored_padding:find_ignored_padding",
-    # Tables beside images
-    "read_image_tables": "decentralized.extras.file_tables.image_tables:read_image_tables",
-    "list_rows_as_files": "decentralized.extras.file_tables.image_tables:list_rows_as_files",
-    "read_media_tables": "decentralized.extras.file_tables.media_table:read_media_tables",
-    "read_manifest": "decentralized.extras.file_tables.sample_persons:read_tied_manifest",
-    "label_by_tables": "decentralized.extras.file_tables.label_tables:label_by_tables",
-    "explain_unused_tables": "decentralized.extras.file_tables.unused_tables:explain_unused_tables",
-    "read_file_details": "decentralized.extras.file_tables.sample_details:read_file_details",
-    "read_array_details": "decentralized.extras.file_tables.sample_details:read_array_details",
-    "tie_persons": "decentralized.extras.file_tables.sample_persons:tie_samples",
-    # --model hf:NAME and timm:NAME, and --trainable lora
-    "describe_hub_network": "decentralized.extras.hub.hugging_face:describe_network",
-    "rebuild_hub_network": "decentralized.extras.hub.hugging_face:rebuild_network",
-    "read_hub_size": "decentralized.extras.hub.hub_image_size:read_hub_size",
-    "start_new_head": "decentralized.extras.hub.new_head:start_new_head",
-    "has_timm_head": "decentralized.extras.hub.timm_heads:has_timm_head",
-    "merge_timm_heads": "decentralized.extras.hub.timm_heads:merge_heads",
-    "add_lora": "decentralized.extras.hub.lora:add_lora",
-    # --corrections, --checked_labels and --check_with
-    "correct_split": "decentralized.extras.corrections.corrected_split:apply_to_split",
-    "read_checked_data": "decentralized.extras.checked.checked_dataset:read_checked_data",
-    "are_checks_picked": "decentralized.extras.checked.refit.picked_checks:are_checks_picked",
-    "can_count_mistakes": "decentralized.extras.checked.refit.checked_judgement:can_count_mistakes",
-    "judge_by_checked": "decentralized.extras.checked.refit.checked_judgement:judge_by_checked",
-    "find_spared": "decentralized.extras.checked.refit.checked_judgement:find_spared",
-    "add_refits": "decentralized.extras.checked.refit.refitted_models:add_refits",
-    "trust_held_out_labels": "decentralized.extras.checked.added_checks:trust_held_out_labels",
-    "try_judge": "decentralized.extras.judge.judge_features:try_judge",
-    "recognize_judge": "decentralized.extras.judge.known_judges:recognize_judge",
-    "check_with_judge": "decentralized.extras.judge.pretrained_judge:check_with_network",
-    "advise_judge_network": "decentralized.extras.judge.judge_advice:advise_judge_network",
-    # After a training
-    "compare_simple_models": "decentralized.extras.simple_models.simple_comparison:compare_within_budget",
-    "add_simple_models": "decentralized.extras.simple_models.simple_comparison:add_simple_models",
-    "prepare_personal_models": "decentralized.extras.personal.after_training:prepare_personal_models",
-    "add_personal_models": "decentralized.extras.personal.after_training:add_personal_models",
-    "check_queries": "decentralized.extras.explain:check_queries",
-    "show_explanations": "decentralized.extras.explain:show_explanations",
-    # --loss and --cluster
-    "apply_loss": "decentralized.extras.chosen_loss:apply_loss",
-    "compute_elsewhere": "decentralized.extras.clusters.cluster:compute_elsewhere",
-    "run_on_cluster": "decentralized.extras.clusters.cluster:texts",
-}
-
 # Networks that torchvision has ImageNet weights for, and what torchvision calls them.
 PRETRAINED = {
     "squeezenet": "squeezenet1_1",
@@ -536,11 +476,6 @@ def is_extra(registry: Any, name: str) -> bool:
     if registry is NETWORKS and ":" in name:
         registry, name = LIBRARIES, name.partition(":")[0]
     return isinstance(registry, Mapping) and str(registry.get(name)).startswith("decentralized.extras.")
-
-
-def call_extra(name: str, /, *arguments: Any, **keywords: Any) -> Any:
-    """Call a function of ``EXTRAS``. The core imports no extra, so it runs without those that it does not call."""
-    return import_place(EXTRAS[name])(*arguments, **keywords)
 
 
 def import_place(place: str) -> Any:

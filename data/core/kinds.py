@@ -1,9 +1,10 @@
 """The kind of a sample: images, sequences or tokens, as a task is the kind of a target.
 
 A sample has three forms: raw, as people have it; stored, as data sets hold it; and normalized, as networks take it. A
-kind leads from each to the next, for training and for prediction alike.
+kind leads from each to the next, for training and for prediction alike. It also says how samples are shown to people.
+``SampleKind`` has the answers for images, and the other kinds import what they need of extras/.
 
-Legend: n samples, C channels, H height, W width, T steps, F features.
+Legend: n samples, k some of them, C channels, H height, W width, T steps, F features.
 """
 
 from __future__ import annotations
@@ -13,13 +14,17 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, ClassVar
 
+import numpy as np
 import torch
-from torch import Tensor
+from torch import Tensor, nn
 
+from decentralized.data.core.arrays import Arrays
 from decentralized.data.core.batches import Samples, SequenceSamples, TokenSamples, UnchangedSamples
 from decentralized.data.core.transforms import normalize, resize, select_features, standardize
 from decentralized.data.core.user_arrays import samples_of
 from decentralized.utils.errors import UsageError
+
+LONGEST = 400  # letters of a text or a row that is shown
 
 
 @dataclass(frozen=True)
@@ -59,6 +64,30 @@ class SampleKind(ABC):
     @abstractmethod
     def normalize(self, inputs: Tensor, mean_C: Tensor, std_C: Tensor) -> Tensor:
         """Return raw or stored samples as the network takes them. Floats keep their gradients."""
+
+    @staticmethod
+    def choose_batch_options(reading: Mapping[str, Any]) -> dict[str, Any]:
+        """Return what ``batches`` needs beside the samples, their scaling and their task."""
+        return {}
+
+    @staticmethod
+    def as_plotted(data: Arrays, inputs_k: Tensor) -> np.ndarray:
+        """Return stored samples as plots take them: images with their channels last."""
+        return inputs_k.movedim(1, -1).numpy()
+
+    @staticmethod
+    def describe(data: Arrays, inputs_k: Tensor) -> list[str]:
+        """Return each stored sample on a line, or '' where words cannot show it."""
+        return [""] * len(inputs_k)
+
+    @staticmethod
+    def spell(data: Arrays, inputs_k: Tensor, longest: int) -> list[str]:
+        """Return the beginning of each stored sample if they are texts, and else none."""
+        return []
+
+    def find_ignored_padding(self, body: nn.Module) -> int | None:
+        """Return what pads the samples, if this network gives the same features without it."""
+        return None
 
     def _check_form(self, inputs: Tensor, dtype: torch.dtype) -> Tensor:
         if inputs.dtype != dtype or tuple(inputs.shape[1:]) != self.raw_shape:
@@ -199,6 +228,27 @@ class Sequences(SampleKind):
         selected = select_features(sequences, self.reading.get("places"))
         return standardize(selected, mean_C, std_C, bool(self.reading.get("is_robust")), self.reading.get("linear", ()))
 
+    @staticmethod
+    def choose_batch_options(reading: Mapping[str, Any]) -> dict[str, Any]:
+        """Return how features are selected and clipped."""
+        is_clipped = bool(reading.get("is_robust"))
+        return {"places": reading.get("places"), "is_clipped": is_clipped, "linear": reading.get("linear", ())}
+
+    @staticmethod
+    def as_plotted(data: Arrays, inputs_k: Tensor) -> np.ndarray:
+        """Return them as they are."""
+        return inputs_k.numpy()
+
+    @staticmethod
+    def describe(data: Arrays, inputs_k: Tensor) -> list[str]:
+        """Return the rows of a table with the names of their columns."""
+        if inputs_k.shape[1] != 1:
+            return [""] * len(inputs_k)
+        from decentralized.extras.tables.shown_rows import describe_rows
+
+        names = data.reading.get("columns") or [f"x{f}" for f in range(inputs_k.shape[2])]
+        return describe_rows(names, inputs_k[:, 0].cpu().numpy())
+
     def fit_length(self, sequences: Tensor) -> Tensor:
         """Return audio clips with the steps that the network takes, cut or with NaN after their end; other sequences
         stay as they are."""
@@ -273,6 +323,31 @@ class Tokens(SampleKind):
     def normalize(self, inputs: Tensor, mean_C: Tensor, std_C: Tensor) -> Tensor:
         """Return int64."""
         return inputs.long()
+
+    @staticmethod
+    def as_plotted(data: Arrays, inputs_k: Tensor) -> np.ndarray:
+        """Return the whole texts."""
+        from decentralized.extras.texts.shown_texts import texts_of
+
+        return np.array(texts_of(data, inputs_k), dtype=object)
+
+    @staticmethod
+    def describe(data: Arrays, inputs_k: Tensor) -> list[str]:
+        """Return the beginnings of the texts."""
+        return Tokens.spell(data, inputs_k, LONGEST)
+
+    @staticmethod
+    def spell(data: Arrays, inputs_k: Tensor, longest: int) -> list[str]:
+        """Return the texts as they were written."""
+        from decentralized.extras.texts.shown_texts import texts_of
+
+        return texts_of(data, inputs_k, longest)
+
+    def find_ignored_padding(self, body: nn.Module) -> int | None:
+        """Return the token that fills texts up."""
+        from decentralized.extras.texts.ignored_padding import find_ignored_padding
+
+        return find_ignored_padding(body, self.shape[-1])
 
 
 def find_kind(shape: Sequence[int], reading: Mapping[str, Any] | None = None) -> type[SampleKind]:

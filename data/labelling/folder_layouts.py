@@ -24,7 +24,6 @@ from decentralized.data.labelling.sample_parts import divide
 from decentralized.data.labelling.spellings import spell_plainly
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.notes import Note, NoteKind
-from decentralized.utils.registry import call_extra
 
 NO_CLASS = re.compile(r"_.*_")  # folders that are none: the _background_noise_ of Speech Commands
 UNSORTED = re.compile(r"(.*[\W_])?(images?|imgs?|unlabell?ed|unknown|unsorted)", re.IGNORECASE)
@@ -186,12 +185,20 @@ def entries(folder: Path) -> tuple[list[Path], list[str]]:
 
 def _label_by_tables(path: Path, found: Found, kind: Kind, label_column: str | None) -> bool:
     """Label the files by tables among the others, and return whether these name the labels."""
-    return bool(found.others) and call_extra("label_by_tables", path, found, kind, label_column)
+    if not found.others:
+        return False
+    from decentralized.extras.file_tables.label_tables import label_by_tables
+
+    return label_by_tables(path, found, kind, label_column)
 
 
 def _explain_tables(found: Found, kind: Kind) -> dict[str, str]:
     """Say of each table among the other files why it gives no labels."""
-    return call_extra("explain_unused_tables", found, kind) if found.others else {}
+    if not found.others:
+        return {}
+    from decentralized.extras.file_tables.unused_tables import explain_unused_tables
+
+    return explain_unused_tables(found, kind)
 
 
 def _label_without_tables(found: Found, kind: Kind, folder_parts: Mapping[str, str]) -> bool:

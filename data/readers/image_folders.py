@@ -24,7 +24,6 @@ from decentralized.data.readers.labelled_folder import arrays_of, read_folder
 from decentralized.utils.decoding import read_decoded
 from decentralized.utils.errors import MissingPackage, UsageError
 from decentralized.utils.process.progress import say
-from decentralized.utils.registry import call_extra
 
 TINY_IMAGENET_URL = "http://cs231n.stanford.edu/tiny-imagenet-200.zip"
 TINY_IMAGENET_MD5 = "90528d7ca1a48142e341f4ef8d21d0de"
@@ -34,8 +33,12 @@ PUBLISHED_NAME = re.compile(r"cifar100?|svhn|mnist|tinyimagenet")
 def imagefolder(path: Path, options: ReadOptions) -> Arrays:
     """Images in class folders, or labelled by ``path``/manifest.csv, a table or their names
     (:mod:`data.labelling.folder_layouts`)."""
-    in_tables = call_extra("read_image_tables", path, options) if may_hold_images_in_tables(path) else None
-    return in_tables or read_folder(path, options, IMAGES)
+    if may_hold_images_in_tables(path):
+        from decentralized.extras.file_tables.image_tables import read_image_tables
+
+        if in_tables := read_image_tables(path, options):
+            return in_tables
+    return read_folder(path, options, IMAGES)
 
 
 def may_hold_images_in_tables(path: Path) -> bool:
@@ -95,7 +98,11 @@ def _read_image_copy(
 
 def _read_hub_copy(name: str, num_classes: int, path: Path, options: ReadOptions) -> Arrays | None:
     """Read a published data set from the tables in which the Hugging Face hub serves it; None if there are none."""
-    arrays = call_extra("read_media_tables", path, options, IMAGES) if may_hold_images_in_tables(path) else None
+    if not may_hold_images_in_tables(path):
+        return None
+    from decentralized.extras.file_tables.media_table import read_media_tables
+
+    arrays = read_media_tables(path, options, IMAGES)
     if arrays is not None and arrays.task.num_outputs != num_classes:
         raise UsageError(
             f"{name}: the tables in {path} have {arrays.task.num_outputs} classes and not {num_classes}: use "

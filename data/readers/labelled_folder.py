@@ -25,17 +25,20 @@ from decentralized.data.labelling.label_targets import encode_labels
 from decentralized.data.labelling.sample_list import MANIFEST, Found, Kind, Sample
 from decentralized.data.labelling.sample_parts import draw_test_samples
 from decentralized.utils.errors import UsageError
-from decentralized.utils.registry import call_extra
 
 
 def read_folder(path: Path, options: ReadOptions, kind: Kind) -> Arrays:
     """The files that ``path``/manifest.csv names, or else those that have a label by where they lie or what they are
     called (:mod:`data.labelling.folder_layouts`)."""
     if os.path.lexists(path / MANIFEST):
-        return call_extra("read_manifest", path, options, kind)
+        from decentralized.extras.file_tables.sample_persons import read_tied_manifest
+
+        return read_tied_manifest(path, options, kind)
     found = labelled_files(path, kind, options.label_column, options.may_have_one_class)
     if found.beside:
-        found.details = call_extra("read_file_details", path, found, options)
+        from decentralized.extras.file_tables.sample_details import read_file_details
+
+        found.details = read_file_details(path, found, options)
     return decode_samples(path, found, options, kind)
 
 
@@ -65,7 +68,9 @@ def decode_samples(
         needed.append(owners[kept_files].tolist())
     ties = Ties(digest_k, group_if_images(decoded.inputs, options.progress) if found.needs_test else None)
     if details is not None or options.group_column:
-        ties = call_extra("tie_persons", ties, details, [sample.part for sample in samples], needed, options)
+        from decentralized.extras.file_tables.sample_persons import tie_samples
+
+        ties = tie_samples(ties, details, [sample.part for sample in samples], needed, options)
     order_k = np.arange(len(samples))
     if found.needs_test:
         draw_test_samples(found, kind, ties)

@@ -9,7 +9,6 @@ from torch import Tensor
 from decentralized.data.core.held_files import HeldFile
 from decentralized.data.core.kinds import SampleKind
 from decentralized.data.readers.image_files import decode_images, picture_suffixes
-from decentralized.utils.registry import call_extra
 
 
 def decode_new_images(files: list[str], samples: SampleKind) -> tuple[list[str], Tensor]:
@@ -22,4 +21,6 @@ def open_rows(file: str, kind: str) -> list[str]:
     path = Path(file)
     if isinstance(file, HeldFile) or path.suffix.lower() in picture_suffixes() or not path.is_file():
         return [file]
-    return call_extra("list_rows_as_files", file, kind)
+    from decentralized.extras.file_tables.image_tables import list_rows_as_files
+
+    return list_rows_as_files(file, kind)

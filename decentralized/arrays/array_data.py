@@ -25,7 +25,6 @@ from decentralized.data.tasks.task import Task
 from decentralized.networks import SMALLEST_IMAGE
 from decentralized.utils.digest import digest_json, digest_tensors
 from decentralized.utils.errors import UsageError
-from decentralized.utils.registry import call_extra
 
 RAW_SAMPLES = 8  # test samples that are also kept as they were given
 
@@ -167,7 +166,9 @@ def _tie_persons(
         needed.append(torch.cat(targets).numpy())
     part_s = np.array(gathered.list_splits(), object)[row_s]
     ties = Ties(relate_arrays(inputs_n).digest_k)
-    ties = call_extra("tie_persons", ties, None if details is None else details.iloc[row_s], part_s, needed, options)
+    from decentralized.extras.file_tables.sample_persons import tie_samples
+
+    ties = tie_samples(ties, None if details is None else details.iloc[row_s], part_s, needed, options)
     return None if ties.person_k is None else ties
 
 

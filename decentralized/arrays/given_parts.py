@@ -21,7 +21,6 @@ from decentralized.data.labelling.cheap_labels import are_probabilities
 from decentralized.data.labelling.part_names import VALIDATION_AS_TEST
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.machine import memory
-from decentralized.utils.registry import call_extra
 
 FORMS = (
     "pass (X, y), (X, y, X_test, y_test), a DataFrame with a label column, a Dataset of PyTorch or Hugging Face, a "
@@ -119,7 +118,11 @@ class Gathered:
     def list_details(self, options: ReadOptions) -> pd.DataFrame | None:
         """Return the further columns of the samples of all parts as text, or None if there are none."""
         details = _join_details(self.parts)
-        return None if details is None else call_extra("read_array_details", details, options)
+        if details is None:
+            return None
+        from decentralized.extras.file_tables.sample_details import read_array_details
+
+        return read_array_details(details, options)
 
     def name_samples(self) -> list[str]:
         """Return what the records of a run call each sample of all parts; no two are alike."""

@@ -74,11 +74,11 @@ def completed(
     if cluster == "recipes":
         hand_out([recipes[i] for i in others], folder)
     tasks = [json.dumps(recipes[i].to_json()) for i in others]
-    for k, text in texts(cluster, tasks, partial(done, code=list_allowed()), memory_gb):
+    for k, text in run_on_cluster(cluster, tasks, partial(done, code=list_allowed()), memory_gb):
         yield others[k], recipes[others[k]].value_of(text, f"what came from --cluster {cluster}")
 
 
-def texts(
+def run_on_cluster(
     cluster: str, tasks: list[str], work: Callable[[str], str] = done, memory_gb: float = 0, death: str | None = None
 ) -> Iterator[tuple[int, str]]:
     """Yield (k, ``work(tasks[k])``) as they end. A task whose worker dies starts again on another one. One that fails

@@ -10,7 +10,7 @@ from typing import Any
 
 import numpy as np
 
-from decentralized.data.display import LONGEST
+from decentralized.data.core.kinds import LONGEST
 from decentralized.extras.tables.columns.description import Column, read_column
 from decentralized.extras.tables.columns.encoding import write_value
 from decentralized.utils.wording import one_line

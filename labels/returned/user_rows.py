@@ -15,11 +15,10 @@ from typing import Protocol
 import numpy as np
 import torch
 
-from decentralized.data.display import describe_inputs
 from decentralized.labels.returned.row_verdicts import list_labels
 from decentralized.training.core.data_split import load_data
 from decentralized.training.core.prepared_job import Job
-from decentralized.utils.registry import call_extra, is_published_data
+from decentralized.utils.registry import is_published_data
 
 
 class GivenRows(Protocol):
@@ -51,7 +50,9 @@ class UserData:
         has_own_reader = is_published_data(config.dataset_name) or config.dataset_name == "arrays"
         if not config.dataset_path or has_own_reader or self.has_files:
             return None
-        return call_extra("find_given_rows", config, self.sources[0])
+        from decentralized.extras.checked.given_rows import find_given_rows
+
+        return find_given_rows(config, self.sources[0])
 
     @cached_property
     def has_files(self) -> bool:
@@ -134,6 +135,6 @@ class UserData:
             folder = Path(str(self.job.config.dataset_path)).expanduser()
             columns["path"] = [str(folder / source) for source in sources]
         if not data.pictures:
-            contents = describe_inputs(data, torch.cat([data.inputs_n, data.test_inputs_m])[places_k])
+            contents = data.kind.describe(data, torch.cat([data.inputs_n, data.test_inputs_m])[places_k])
             columns |= {"content": contents} if any(contents) else {}
         return columns

@@ -24,7 +24,6 @@ from decentralized.pruning.stage2.stage2_plan import plan_corrected_data
 from decentralized.pruning.stage2.stage2_record import NewLabels, Origin, Stage2
 from decentralized.scoring.stage1 import FinishedRun
 from decentralized.training.core.new_labels import read_new_labels
-from decentralized.utils.registry import call_extra
 
 
 def count_suspects(check: SampleRecord) -> int:
@@ -36,7 +35,11 @@ def retrain_cleaned(run: FinishedRun, check: SampleRecord, action: str) -> dict[
     """Train stage 2 by an ``action``, drop or relabel, and return its comparison, which is also written."""
     if action == "relabel":
         comparison = train_and_compare(run, plan_corrected_data(run.job, suggest_labels(check)))
-        return call_extra("add_refits", run, comparison) if can_refit(check.run.job) else comparison
+        if can_refit(check.run.job):
+            from decentralized.extras.checked.refit.refitted_models import add_refits
+
+            return add_refits(run, comparison)
+        return comparison
     kept_ids = select_samples(check, check.trust_m)
     share = round(len(kept_ids) / len(run.job.train_ids), 4)
     return train_and_compare(run, Stage2(Origin(action, share, cleaning=action), kept_ids))

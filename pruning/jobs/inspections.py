@@ -17,7 +17,6 @@ from decentralized.storage.stopwatch import AUDITING, count_time
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.train_alone import train_baselines
 from decentralized.utils.config.pruning_flags import PruningConfig
-from decentralized.utils.registry import call_extra
 from decentralized.visualization.reading.alone_comparison import choose_comparison, describe_alone_comparison
 
 
@@ -25,7 +24,9 @@ def check_command(config: PruningConfig) -> None:
     """Refuse what would otherwise fail only after stage 1."""
     check_stage2(config)
     if config.explain:
-        call_extra("check_queries", config.explain)
+        from decentralized.extras.explain import check_queries
+
+        check_queries(config.explain)
 
 
 def introduce_training(config: PruningConfig, job: Job) -> None:
@@ -58,7 +59,9 @@ def inspect_stage1(stage1: Stage1) -> dict[str, Any]:
         helped_E = edge_scores.helped_TE.sum(0)
         print(score_sentences.describe_edge_scores(helped_E, edge_scores.sender_E, edge_scores.receiver_E, owners))
     if config.explain:
-        call_extra("show_explanations", stage1)
+        from decentralized.extras.explain import show_explanations
+
+        show_explanations(stage1)
     return results
 
 

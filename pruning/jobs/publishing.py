@@ -31,7 +31,7 @@ from decentralized.storage.score_files import name_with_formula
 from decentralized.storage.sentences import announce_drawing, compare_forecasts, describe_old_report
 from decentralized.storage.worker_sentences import describe_worker_verdict, list_advised, name_dropped
 from decentralized.utils.process.shell_words import join_words, quote_word
-from decentralized.utils.registry import AUTO, OF_USERS, call_extra
+from decentralized.utils.registry import AUTO, OF_USERS
 
 
 def publish_run(stage1: FinishedRun, results: dict[str, Any], check: SampleRecord | None = None) -> None:
@@ -49,7 +49,9 @@ def publish_run(stage1: FinishedRun, results: dict[str, Any], check: SampleRecor
     if data_lines and (check or (has_advice(stage1) and config.dataset_name in OF_USERS)):
         print("\n".join(data_lines))
     if data_lines and config.check_with:
-        for line in call_extra("advise_judge_network", stage1, check or read_used_record(stage1), comparison):
+        from decentralized.extras.judge.judge_advice import advise_judge_network
+
+        for line in advise_judge_network(stage1, check or read_used_record(stage1), comparison):
             print(line)
     if isinstance(stage1, Stage1) and (comparison or config.drop_workers):
         print_worker_verdict(stage1)

@@ -39,6 +39,7 @@ FOLDERS = """
     benchmarks benchmarks/learning benchmarks/scores benchmarks/speed benchmarks/device benchmarks/simulators
     benchmarks/applications benchmarks/labels benchmarks/pruning
 """.split()
+FIRST_EXTRA = next(folder for folder in FOLDERS if folder.startswith("extras"))
 PACKAGES = {folder.split("/")[0] for folder in FOLDERS}
 SEES_ONLY = {  # packages that see less than all that is below them
     "communication": ("utils/", "storage/"),
@@ -146,14 +147,23 @@ def may_import(user: Path, used: Path) -> bool:
     return FOLDERS.index(used.parent.as_posix()) <= FOLDERS.index(user.parent.as_posix())
 
 
+def list_late_extras(path: Path) -> set[str]:
+    """List the extras that a file of the core imports in its functions alone, so that it loads without them."""
+    user = path.relative_to(ROOT)
+    if FOLDERS.index(LAYER_OF_FILE.get(user.as_posix(), user.parent.as_posix())) >= FOLDERS.index(FIRST_EXTRA):
+        return set()
+    extras = {name for name in imports(path) if name.startswith("extras.")}
+    return extras - imports(path, at_start=True, types=True) if extras else extras
+
+
 def test_imports_flow_one_way():
-    """Also in functions and for types. Nothing sees the tests."""
+    """Also for types, and in functions, where the core may import an extra. Nothing sees the tests."""
     wrong = []
     for path in FILES:
         if path == ROOT / "decentralized" / "__init__.py":  # runs before every other file
             continue
         user = path.relative_to(ROOT)
-        for name in sorted(imports(path, types=True)):
+        for name in sorted(imports(path, types=True) - list_late_extras(path)):
             if name.startswith("tests") or (name in MODULES and not may_import(user, MODULES[name])):
                 wrong.append(f"{user} imports {name}")
     assert not wrong, "\n".join(wrong)
@@ -213,11 +223,11 @@ def test_mypy_checks_the_source_and_exempts_only_files_that_exist():
 
 
 def test_no_cycles():
-    """Not inside functions or for types either: a reader follows those too."""
+    """Not inside functions or for types either: a reader follows those too. Only an extra leads back to the core."""
     graph = {}
     for path in FILES:
         name = module_of(path)
-        graph[name] = {n for n in imports(path, types=True) if n in MODULES} - {name}
+        graph[name] = {n for n in imports(path, types=True) if n in MODULES} - {name} - list_late_extras(path)
     done: set[str] = set()
 
     def visit(name: str, trail: tuple[str, ...]) -> None:
@@ -234,10 +244,10 @@ def test_no_cycles():
 @pytest.mark.parametrize(
     "module", ["main", "main_pruned", "check_labels", "pruning.jobs.scoring_only", "pruning.jobs.publishing"]
 )
-def test_the_scripts_import_only_drawing_and_grids_late(module):
+def test_the_scripts_import_only_drawing_grids_and_extras_late(module):
     path = ROOT / MODULES[module]
     late = imports(path) - imports(path, at_start=True)
-    allowed = ("visualization.", "experiments.")
+    allowed = ("visualization.", "experiments.", "extras.")
     assert not [name for name in late if not name.startswith(allowed)]
 
 
@@ -381,6 +391,11 @@ def test_the_fixed_file_names_are_there():
 ])  # fmt: skip
 def test_wrong_directions_are_found(user, used, is_allowed):
     assert may_import(Path(user), Path(used)) == is_allowed
+
+
+def test_only_the_core_has_late_extras():
+    assert "extras.tables.columns.encoding" in list_late_extras(ROOT / "data/dataset_loader.py")
+    assert not list_late_extras(ROOT / "extras/tables/table_defaults.py")  # it keeps to the order of the folders
 
 
 def test_comparisons_of_engines_are_found():

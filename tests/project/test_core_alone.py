@@ -14,6 +14,7 @@ from PIL import Image
 from decentralized import main, main_pruned
 from decentralized.module_finder import TOP_LEVEL
 from decentralized.utils import registry
+from decentralized.utils.config.subject import Subject
 from tests import ROOT
 
 DELETED = {"extras", "peers", "ledger", "valuation", "homogeneous", "federated", "benchmarks"}
@@ -84,8 +85,5 @@ def test_a_file_of_arrays_is_trained_and_pruned(core):
     assert "row 5," in (core / "results/arrays/cleaned.csv").read_text()
 
 
-def test_the_core_calls_each_function_of_the_extras_by_a_name_that_exists():
-    files = [path for name in {*TOP_LEVEL, "decentralized"} - DELETED for path in (ROOT / name).rglob("*.py")]
-    called = {name for path in files for name in re.findall(r'call_extra(?:\(|, )"(\w+)"', path.read_text())}
-    assert called == set(registry.EXTRAS)
-    assert all(callable(registry.import_place(place)) for place in (registry.EXTRAS | registry.SUBJECTS).values())
+def test_each_subject_exists():
+    assert all(issubclass(registry.import_place(place), Subject) for place in registry.SUBJECTS.values())

@@ -40,7 +40,7 @@ from decentralized.utils.errors import UsageError, spell_flags
 from decentralized.utils.process.command import compute_once
 from decentralized.utils.process.progress import say_once
 from decentralized.utils.random import derive_seed
-from decentralized.utils.registry import DATASETS, NETWORKS, call_extra, is_published_data
+from decentralized.utils.registry import DATASETS, NETWORKS, is_published_data
 from decentralized.utils.wording import count_noun
 
 C = TypeVar("C", bound=Config)
@@ -85,7 +85,11 @@ def load_data(config: Config, **more: Any) -> Dataset:
         if start is not None and "form" in start.reading:
             takes_any_shape = not start.reading["form"]["is_image"]
         options["unscaled"] = Unscaled(takes_any_shape, getattr(torch, config.dtype))
-    read = partial(call_extra, "read_checked_data") if config.checked_labels or config.label_column else read_data
+    read = read_data
+    if config.checked_labels or config.label_column:
+        from decentralized.extras.checked.checked_dataset import read_checked_data
+
+        read = read_checked_data
     key = name, DATASETS.get(name), config.dataset_path, options, config.checked_labels
     return compute_once("data set", key, partial(read, config, options))
 
@@ -200,7 +204,9 @@ def split_data(config: Config) -> DataSplit:
     )
     split = DataSplit(dataset, train_ids, val_ids, shards, owners, corruption, has_direction=is_directed)
     if config.corrections:  # after all draws, so that parts and shards are those of the run that was reviewed
-        split = call_extra("correct_split", config, split)
+        from decentralized.extras.corrections.corrected_split import apply_to_split
+
+        split = apply_to_split(config, split)
     if config.new_labels:
         ids, labels = read_new_labels(config.new_labels, split.dataset)
         say_samples(config, "new_labels", ids.tolist(), dataset)

@@ -22,7 +22,8 @@ import torch
 from torch import Tensor, nn
 
 from decentralized.data.cache_space import read_limit
-from decentralized.data.core.batches import FeatureSamples, Samples, TokenSamples
+from decentralized.data.core.batches import FeatureSamples, Samples
+from decentralized.data.core.kinds import describe_samples
 from decentralized.networks import find_head
 from decentralized.networks.pretrained import is_counter
 from decentralized.training.core.feature_cache import make_cache_key, read_features, write_features
@@ -31,7 +32,6 @@ from decentralized.utils.errors import UsageError, in_short
 from decentralized.utils.process.devices import mix_precision
 from decentralized.utils.process.machine import cores, memory
 from decentralized.utils.process.progress import bar
-from decentralized.utils.registry import call_extra
 from decentralized.workers.parallel import distributed
 
 BATCH = 32  # samples whose features are computed at once, at most
@@ -153,8 +153,7 @@ def freeze_network(
     frozen.is_mixed = is_mixed
     if device is not None and device.type == "cuda":
         frozen.device = device
-    if isinstance(samples, TokenSamples):
-        frozen.padding = call_extra("find_ignored_padding", frozen.body, samples.shape[-1])
+    frozen.padding = describe_samples(samples.shape, reading={}).find_ignored_padding(frozen.body)
     if distributed.started():  # the processes of a machine share its cores
         threads = min(threads, max(1, cores() // int(os.environ.get("LOCAL_WORLD_SIZE", "1"))))
     wanted = {"train": used_ids, "test": torch.arange(len(test_samples.targets_n))}

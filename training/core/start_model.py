@@ -26,7 +26,7 @@ from decentralized.training.core.meaning import IN_STATE, Meaning, decode_meanin
 from decentralized.utils.args import Config
 from decentralized.utils.errors import UsageError, spell_flags
 from decentralized.utils.process.command import compute_once
-from decentralized.utils.registry import NETWORKS, call_extra
+from decentralized.utils.registry import NETWORKS
 from decentralized.utils.wording import plain_name
 
 FAR = 30.0  # deviations between two means, or the ratio of two deviations: such values are hardly the same quantity
@@ -82,9 +82,15 @@ def adapt_data(config: Config, dataset: Dataset, start: Meaning) -> tuple[Datase
         if then is not None and now is not None and then != now:
             warn_unmatched(f"it was trained with {spell_flags(flag)} {then}, not {now}")
     dataset = keep_units(dataset, start)
+    if kind is Images:
+        return keep_pixels(dataset, start)
     if kind is Tokens:
-        return call_extra("keep_length", config, dataset, start), *own
-    return keep_pixels(dataset, start) if kind is Images else call_extra("keep_columns", dataset, start)
+        from decentralized.extras.texts.known_length import keep_length
+
+        return keep_length(config, dataset, start), *own
+    from decentralized.extras.tables.known_columns import keep_columns
+
+    return keep_columns(dataset, start)
 
 
 def warn_unmatched(what: str) -> None:

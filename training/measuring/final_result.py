@@ -36,7 +36,6 @@ from decentralized.training.measuring.run_end import RunEnd
 from decentralized.training.setup.privacy import spent, steps_made
 from decentralized.utils.errors import ConstantAnswerWarning
 from decentralized.utils.process.progress import say_once
-from decentralized.utils.registry import call_extra
 from decentralized.utils.statistics import paired_interval
 from decentralized.workers.engines.row_layout import constants_of
 from decentralized.workers.worker_vision import Fleet
@@ -150,7 +149,9 @@ def save_result(
         summary["is_guessing"] = True
     stage = RunFolder(run_dir)
     if not data.pictures and (job.config.all_simple_models or not stage.is_stage2):  # a pruning shows stage 1's
-        summary |= call_extra("compare_simple_models", job, stage, end.epochs, predicted_m if is_one_model else None)
+        from decentralized.extras.simple_models.simple_comparison import compare_within_budget
+
+        summary |= compare_within_budget(job, stage, end.epochs, predicted_m if is_one_model else None)
     if "simple_models_left_out" in summary and not stage.is_alone:
         say_once(describe_left_out_models(summary))
     write_model(job, fleet, model_1D, RunFolder(run_dir).model_path)

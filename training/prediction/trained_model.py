@@ -21,7 +21,7 @@ from decentralized.storage.folder_reader import RunFolder
 from decentralized.training.core.meaning import Meaning, read_meaning
 from decentralized.training.prediction.run_notes import read_run_notes
 from decentralized.utils.errors import UsageError
-from decentralized.utils.registry import DECODERS, call_extra, load
+from decentralized.utils.registry import DECODERS, load
 
 BATCH = 128
 
@@ -101,7 +101,9 @@ class TrainedModel:
 
     def of_texts(self, texts: list[str]) -> Tensor:
         """Return texts as the tokens that the network takes."""
-        return call_extra("encode_texts", texts, self.samples)
+        from decentralized.extras.texts.text_dataset import encode_texts
+
+        return encode_texts(texts, self.samples)
 
 
 def model_file(path: str | Path) -> Path:

@@ -33,7 +33,7 @@ from decentralized.utils.args import Config
 from decentralized.utils.config.network_kinds import is_fine_tuning, is_published
 from decentralized.utils.errors import spell_flags
 from decentralized.utils.process.progress import say_once
-from decentralized.utils.registry import NETWORKS, PRETRAINED, call_extra, load
+from decentralized.utils.registry import NETWORKS, PRETRAINED, load
 
 SIDE = 128  # a ResNet then has the feature maps, and the cost, of its form for 32 pixels
 SQUEEZENET_SIDE = 16  # of smaller images, half of its layers see a single pixel
@@ -97,7 +97,9 @@ def has_fitting_head(config: Config, state: Mapping[str, Tensor], num_outputs: i
     """Return whether the tensors of ``--weights`` include a head for so many outputs."""
     if config.model.startswith("timm:"):
         load(NETWORKS, config.model, "model")  # refuses an unknown name, and names a missing package
-        return call_extra("has_timm_head", state, config.model.removeprefix("timm:"), num_outputs)
+        from decentralized.extras.hub.timm_heads import has_timm_head
+
+        return has_timm_head(state, config.model.removeprefix("timm:"), num_outputs)
     return any(tensor.dim() == 2 and len(tensor) == num_outputs for tensor in state.values())
 
 

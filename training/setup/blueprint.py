@@ -12,7 +12,7 @@ from decentralized.training.core.start_model import find_meaning_of_weights, fin
 from decentralized.utils.args import Config
 from decentralized.utils.config.conditions import list_takers, select_taken
 from decentralized.utils.config.network_kinds import QUICK_NETWORKS
-from decentralized.utils.registry import NETWORKS, call_extra, knows
+from decentralized.utils.registry import NETWORKS, knows
 from decentralized.utils.user_code import digest_own, is_own, parse_options, short
 
 
@@ -99,8 +99,11 @@ def describe_blueprint(
         del blueprint["built_for"]
     if plan["model"] in QUICK_NETWORKS:  # a state_dict has no format, and that of an older version lacks this entry
         blueprint["sizes"] = {"head_scale": None} | blueprint.get("sizes", {})
-    if plan["model"].startswith("hf:") and (description := call_extra("describe_hub_network", model)) is not None:
-        blueprint["hub"] = description
+    if plan["model"].startswith("hf:"):
+        from decentralized.extras.hub.hugging_face import describe_network
+
+        if (description := describe_network(model)) is not None:
+            blueprint["hub"] = description
     if config.smooth_layers:
         blueprint.setdefault("smooth_layers", True)
     if config.trainable == "lora":

@@ -15,7 +15,6 @@ from torch import Tensor, nn
 
 from decentralized.communication.topology import Topology, build_topology
 from decentralized.data.core.batches import Batches, Samples
-from decentralized.data.core.kinds import find_kind
 from decentralized.data.dataset_loader import Dataset
 from decentralized.data.tasks.classification import Classification
 from decentralized.data.tasks.task import Task
@@ -75,7 +74,7 @@ from decentralized.utils.errors import UsageError
 from decentralized.utils.process.machine import cores
 from decentralized.utils.process.progress import say_once
 from decentralized.utils.random import derive_seed
-from decentralized.utils.registry import NETWORKS, call_extra, find_built_in
+from decentralized.utils.registry import NETWORKS, find_built_in
 from decentralized.utils.user_code import is_own
 from decentralized.workers.engines.row_layout import shell
 from decentralized.workers.parallel import distributed
@@ -156,11 +155,15 @@ def build_on_split(
     if form is not None:
         check_missing_values(config.model, models[0], (samples, test_samples))
     if config.loss:
-        samples, test_samples = call_extra("apply_loss", config, models[0], samples, test_samples)
+        from decentralized.extras.chosen_loss import apply_loss
+
+        samples, test_samples = apply_loss(config, models[0], samples, test_samples)
     keep_outputs(config, models, task)
     if is_hub_fine_tuning(vars(config)) and not config.weights and inputs_4.dim() == 4:
+        from decentralized.extras.hub.new_head import start_new_head
+
         for model in models:
-            call_extra("start_new_head", model, config.optimizer, inputs_4)
+            start_new_head(model, config.optimizer, inputs_4)
     plan = find_continued_blueprint(config) or plan_network(config, sizes_of(config, dataset.vocabulary))
     plan.setdefault("adaptation", plan_adaptation(config, task, samples.shape))
     blueprint = describe_blueprint(config, models[0], plan | {"form": form}, start_of(config.seed), samples.shape)
@@ -269,16 +272,14 @@ def make_samples(config: Config, split: DataSplit, scaling: Sequence[Tensor] | N
     dataset, task = split.dataset, split.dataset.task
     if config.class_weights:
         task = weigh_classes(config, split)
-    sample_kind = find_kind(dataset.inputs_n.shape[1:], dataset.reading)
-    kind, what = sample_kind.batches, sample_kind.name
+    kind, what = dataset.kind.batches, dataset.kind.name
     has_colour_images = dataset.pictures and dataset.channels == 3
     augmentation = resolve_augmentation(vars(config), has_colour_images, split.has_direction)
     if augmentation not in kind.augmentations:
         raise UsageError(f"--augment {augmentation} does not fit {what}. Choose from: {', '.join(kind.augmentations)}.")
     mean_C, std_C = scaling or (dataset.mean_C, dataset.std_C)
     common = {"mean_C": mean_C, "std_C": std_C, "dtype": getattr(torch, config.dtype), "task": task}
-    common |= {"places": dataset.reading.get("places"), "is_clipped": bool(dataset.reading.get("is_robust"))}
-    common["linear"] = dataset.reading.get("linear", ())
+    common |= dataset.kind.choose_batch_options(dataset.reading)
     return (
         kind(dataset.inputs_n, task.encoded(dataset.targets_n), augmentation=augmentation, **common),
         kind(dataset.test_inputs_m, task.encoded(dataset.test_targets_m), **common),
@@ -351,8 +352,10 @@ def make_networks(
     if config.weights:
         fresh = [load_weights(config, model, start_of(config.seed, k)) for k, model in enumerate(models)]
     if config.trainable == "lora":
+        from decentralized.extras.hub.lora import add_lora
+
         for k, model in enumerate(models):
-            call_extra("add_lora", model, config.lora_rank, start_of(config.seed, k))
+            add_lora(model, config.lora_rank, start_of(config.seed, k))
     if fresh[0]:
         more = f" and {len(fresh[0]) - 3} more" if len(fresh[0]) > 3 else ""
         warnings.warn(

@@ -33,7 +33,7 @@ from decentralized.utils.args import Config
 from decentralized.utils.config.network_kinds import is_published
 from decentralized.utils.errors import name_flag
 from decentralized.utils.process.progress import say_once
-from decentralized.utils.registry import NETWORKS, call_extra
+from decentralized.utils.registry import NETWORKS
 from decentralized.utils.user_code import is_own
 
 MANY_CLASSES = 100  # a network that was published with more, such as ImageNet's, is expected to get a new last layer
@@ -52,7 +52,9 @@ def load_weights(config: Config, model: nn.Module, seed: int) -> list[str]:
         if start is None:
             warnings.warn(f"--weights: LoRA matrices are read with lora_alpha {2 * rank}, twice the rank", stacklevel=2)
         if weight_files.find_lora_rank(model.state_dict()) or (config.trainable, config.lora_rank) == ("lora", rank):
-            call_extra("add_lora", model, rank, seed)
+            from decentralized.extras.hub.lora import add_lora
+
+            add_lora(model, rank, seed)
         else:
             state = weight_files.merge_lora(state, model)
 
@@ -109,7 +111,9 @@ def read_weights(path: Path, model: nn.Module, has_meaning: bool) -> dict[str, T
     weights = weight_files.align_names(weights, model)
     for name, module in model.named_modules():
         if hasattr(module, "replaced_heads"):
-            call_extra("merge_timm_heads", module, weights, prefix=f"{name}." if name else "")
+            from decentralized.extras.hub.timm_heads import merge_heads
+
+            merge_heads(module, weights, prefix=f"{name}." if name else "")
     return weights
 
 

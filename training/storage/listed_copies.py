@@ -23,7 +23,6 @@ from decentralized.training.core.prepared_job import Job
 from decentralized.utils.files import encode_csv, protect_cell, replaced
 from decentralized.utils.process.notes import NoteKind, get_kind
 from decentralized.utils.process.progress import say_once
-from decentralized.utils.registry import call_extra
 
 HEADER = ("group", "match", "part", "source", "label", "text")
 LONGEST_TEXT = 80  # letters
@@ -149,7 +148,7 @@ def tabulate_groups(job: Job, groups: Sequence[Group]) -> list[tuple[str, ...]]:
     texts = [""] * len(groups)
     if data.vocabulary and groups:
         tokens_kT = torch.stack([get_input(data, group.ids[0]) for group in groups])
-        texts = call_extra("spell_texts", data, tokens_kT, LONGEST_TEXT)
+        texts = data.kind.spell(data, tokens_kT, LONGEST_TEXT)
     rows: list[tuple[str, ...]] = []
     for number, (group, text) in enumerate(zip(groups, texts, strict=True), start=1):
         for k, label in zip(group.ids, group.labels, strict=True):

@@ -15,7 +15,7 @@ from pathlib import Path
 import pytest
 
 from decentralized import main_pruned
-from decentralized.extras.clusters.cluster import slurm_options, texts
+from decentralized.extras.clusters.cluster import run_on_cluster, slurm_options
 from decentralized.federated.processes import descendants
 from decentralized.utils.config.parser import parse
 from decentralized.utils.config.pruning_flags import PruningConfig
@@ -91,7 +91,7 @@ def scheduler_here(worker_in: Path = ROOT) -> Iterator[tuple[str, subprocess.Pop
 def test_a_worker_that_does_not_find_the_code_is_named(tmp_path):
     """It would end at the first task, and the command wait for another worker."""
     with scheduler_here(worker_in=tmp_path) as (address, _), pytest.raises(UsageError, match="does not find this proj"):
-        list(texts(address, ["{}"]))
+        list(run_on_cluster(address, ["{}"]))
 
 
 OWN_NETWORK = """
@@ -169,7 +169,7 @@ def test_a_task_that_fails_is_not_repeated_and_says_why(one_worker, tmp_path, er
         raise error
 
     with pytest.raises(UsageError) as refusal:
-        list(texts("tcp://127.0.0.1:8786", [str(tmp_path / "task")], work))
+        list(run_on_cluster("tcp://127.0.0.1:8786", [str(tmp_path / "task")], work))
     assert said in str(refusal.value) and "scheduler" not in str(refusal.value)
     assert (tmp_path / "task").read_text() == "begun "
 

@@ -17,7 +17,7 @@ from decentralized.data import dataset_loader
 from decentralized.data.readers.published import digits
 from decentralized.experiments import cell_needs, cell_runner
 from decentralized.experiments.training_grid import plan_grid
-from decentralized.extras.clusters.cluster import texts
+from decentralized.extras.clusters.cluster import run_on_cluster
 from decentralized.training.trainer import Trainer
 from decentralized.utils.process import devices, machine
 from decentralized.utils.registry import DATASETS
@@ -34,7 +34,7 @@ def report_or_sleep(task):
 @pytest.mark.slow
 @pytest.mark.usefixtures("forked_processes")
 def test_local_processes_open_no_port_and_end_with_their_caller():
-    results = texts("local:1", ["report", "sleep", "sleep"], report_or_sleep)
+    results = run_on_cluster("local:1", ["report", "sleep", "sleep"], report_or_sleep)
     pid, ports = map(int, next(results)[1].split())
     process = psutil.Process(pid)
     results.close()

@@ -8,7 +8,7 @@ from importlib.util import find_spec
 
 import pytest
 
-from decentralized.extras.clusters.cluster import connected, texts
+from decentralized.extras.clusters.cluster import connected, run_on_cluster
 from decentralized.utils.errors import UsageError
 
 pytestmark = pytest.mark.slow
@@ -46,13 +46,13 @@ def mock_slurm(tmp_path, monkeypatch):
 ])  # fmt: skip
 def test_refused_jobs_show_the_error_of_slurm(mock_slurm, sbatch, words):
     with pytest.raises(UsageError, match=words):
-        list(texts(mock_slurm(sbatch), ["task"], str.upper))
+        list(run_on_cluster(mock_slurm(sbatch), ["task"], str.upper))
 
 
 def test_a_machine_without_sbatch_is_refused(mock_slurm, monkeypatch, tmp_path):
     monkeypatch.setenv("PATH", str(tmp_path / "empty"))
     with pytest.raises(UsageError, match="cannot run sbatch"):
-        list(texts(mock_slurm(ACCEPT), ["task"], str.upper))
+        list(run_on_cluster(mock_slurm(ACCEPT), ["task"], str.upper))
 
 
 def test_a_limit_on_jobs_only_warns(mock_slurm, tmp_path):
@@ -79,4 +79,4 @@ def test_a_wait_for_workers_is_not_silent(mock_slurm, monkeypatch, options, word
         monkeypatch.setattr("decentralized.extras.clusters.slurm_jobs.SILENT_SECONDS", 0)
         warnings.filterwarnings("error", "no worker has come")
         with pytest.raises(UserWarning, match=words):
-            list(texts(cluster, ["task"], str.upper))
+            list(run_on_cluster(cluster, ["task"], str.upper))
