@@ -32,7 +32,7 @@ from decentralized.homogeneous.policy_comparison import record
 from decentralized.homogeneous.world import Walking, World
 from decentralized.scoring.recorded_run import RecordedRun
 from decentralized.training.core.prepared_job import Job
-from decentralized.training.setup.build import make_network
+from decentralized.training.setup.first_network import make_network
 from decentralized.utils.random import derive_seed
 
 ROUNDS = 16  # of improvement

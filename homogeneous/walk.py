@@ -17,7 +17,7 @@ from torch import Tensor
 
 from decentralized.data.core.batches import Visits
 from decentralized.training.core.prepared_job import Job
-from decentralized.training.setup.build import make_network
+from decentralized.training.setup.first_network import make_network
 from decentralized.utils.random import derive_seed
 from decentralized.workers.engines.engine import Engine
 from decentralized.workers.engines.row_layout import GPU_ALIGNMENT, RowLayout

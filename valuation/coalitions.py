@@ -23,7 +23,7 @@ from decentralized.data.core.batches import Batches
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.protocols import RoundPlan, load_protocol, measure_rounds, train_round
 from decentralized.training.protocols.ridge import Ridge
-from decentralized.training.setup.build import check_batch_norm
+from decentralized.training.setup.first_network import check_batch_norm
 from decentralized.training.setup.privacy import by_chance
 from decentralized.utils.early_stopping import EarlyStopping
 from decentralized.utils.errors import UsageError

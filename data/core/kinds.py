@@ -71,6 +71,11 @@ class SampleKind(ABC):
         return {}
 
     @staticmethod
+    def list_sizes(data: Arrays) -> dict[str, int]:
+        """Return what a network must know of the samples beside their shape."""
+        return {}
+
+    @staticmethod
     def as_plotted(data: Arrays, inputs_k: Tensor) -> np.ndarray:
         """Return stored samples as plots take them: images with their channels last."""
         return inputs_k.movedim(1, -1).numpy()
@@ -323,6 +328,11 @@ class Tokens(SampleKind):
     def normalize(self, inputs: Tensor, mean_C: Tensor, std_C: Tensor) -> Tensor:
         """Return int64."""
         return inputs.long()
+
+    @staticmethod
+    def list_sizes(data: Arrays) -> dict[str, int]:
+        """Return how many tokens there are."""
+        return {"vocabulary": data.vocabulary}
 
     @staticmethod
     def as_plotted(data: Arrays, inputs_k: Tensor) -> np.ndarray:

@@ -9,7 +9,7 @@ import torch
 from torch import Tensor
 
 from decentralized.training.core.prepared_job import Job
-from decentralized.training.setup.build import can_train_on_one
+from decentralized.training.setup.first_network import can_train_on_one
 
 
 def list_lone_shards(job: Job, kept_ids: Tensor) -> list[Tensor]:

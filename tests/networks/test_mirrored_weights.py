@@ -8,7 +8,7 @@ import torch
 from decentralized import main_pruned
 from decentralized.data.tasks.classification import Classification
 from decentralized.networks import load_model
-from decentralized.training.setup.build import make_network, start_of
+from decentralized.training.setup.first_network import make_network, start_of
 from decentralized.utils.args import Config
 from decentralized.utils.config.parser import parse
 from tests.command import load, train

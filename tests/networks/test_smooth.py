@@ -15,7 +15,7 @@ from decentralized import main
 from decentralized.data.tasks.task import task_of
 from decentralized.networks import load_model
 from decentralized.networks.architectures.smooth import ENLARGED, SCALE, ResidualBlock, enlarge_weights, smooth_layers
-from decentralized.training.setup.build import make_network, warn_of_large_rate
+from decentralized.training.setup.first_network import make_network, warn_of_large_rate
 from decentralized.utils.args import Config
 from decentralized.utils.config.defaults import choose_defaults
 from decentralized.utils.errors import UsageError

@@ -23,7 +23,7 @@ from decentralized.storage.formats import FORMAT
 from decentralized.storage.run_files import write_json
 from decentralized.storage.score_files import read_scores
 from decentralized.training.predict import open_model
-from decentralized.training.setup.build import make_network
+from decentralized.training.setup.first_network import make_network
 from decentralized.utils.args import Config
 from decentralized.utils.errors import UsageError
 from decentralized.visualization import plot_command, report, runs

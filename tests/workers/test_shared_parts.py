@@ -47,7 +47,7 @@ def test_networks_train_as_with_frozen_parts_in_rows(monkeypatch):
     """Rows hold them if workers start differently, or in a pipeline."""
     monkeypatch.setitem(NETWORKS, "plain", make_plain_network)
     config = Config(model="plain", num_workers=3, max_train=200, epochs=2)
-    with mock.patch("decentralized.training.setup.build.share_frozen_parts"):
+    with mock.patch("decentralized.training.setup.first_network.share_frozen_parts"):
         unshared = build(config)
     ends = []
     for job in (unshared, build(config)):

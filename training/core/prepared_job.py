@@ -79,49 +79,53 @@ class Execution:
         return dict(vars(self))
 
 
-@dataclass
+@dataclass(kw_only=True)
 class Job:
-    """A run, ready to start. Sample ids index ``dataset.inputs_n``; ``train_ids`` (partitioned over
-    the workers in ``shards``) and ``val_ids`` are disjoint. ``owners``: the owner that each worker is, where shards are
-    owners'. ``whole_N``: samples each worker had before pruning;
-    the length of a run and of its local epochs follows from these, so pruning does not shorten the training.
-    ``objective``: by which validation samples judge models where samples are scored.
-    ``frozen``: with ``--trainable head`` the network that computed the features which ``samples`` hold.
-    ``blueprint``: how the whole network is built again; ``published``: the revision and the digest of its weights.
-    ``restarts``: rounds at which the schedule of the learning rate begins anew.
-    ``decisions``: what was decided as the run went and does not follow from the configuration; checkpoints keep it, and
-    whoever replays the run reads it. ``corrections``: what ``--corrections`` has done to ``dataset``.
-    ``class_counts_C``: of all workers before pruning, if they adjust their logits."""
+    """A run, ready to start. Its fields are in the order in which training/setup/build.py makes them."""
 
     config: Config
-    execution: Execution
     identity: Identity
+
+    # The data. Sample ids index ``dataset.inputs_n``.
     dataset: Dataset
     samples: Samples
     test_samples: Samples
+    corruption: dict[str, Any]
+    corrections: Corrections | None = None  # what --corrections has done to ``dataset``
+
+    # Their split. No sample is in both parts.
     train_ids: Tensor
     val_ids: Tensor
+    objective: str = "loss"  # by which validation samples judge models where samples are scored
+
+    # The shards, which partition ``train_ids``.
     shards: list[Tensor]
-    owners: list[int] | None
-    whole_N: Tensor
+    owners: list[int] | None  # the owner that each worker is, where shards are owners'
+    whole_N: Tensor  # their sizes before pruning. These give a run its length, so pruning does not shorten it.
+    class_counts_C: Tensor | None = None  # of all workers before pruning, if they adjust their logits
     batches: Batches
+
+    # The graph.
     topology: Topology
+
+    # The network.
     model: nn.Module
+    initial_ND: Tensor
+    frozen: FrozenNetwork | None = None  # with --trainable head, it computed the features that ``samples`` hold
+    blueprint: dict[str, Any] = field(default_factory=dict, repr=False)  # how the whole network is built again
+    published: dict[str, Any] | None = None  # the revision and the digest of its weights
+
+    # The execution.
+    execution: Execution
     engine: Engine
     optimizer: Optimizer
     privacy: Privacy | None
-    initial_ND: Tensor
     stages: list[Stage]
-    corruption: dict[str, Any]
-    frozen: FrozenNetwork | None = None
-    objective: str = "loss"
-    restarts: list[int] = field(default_factory=list)
+    restarts: list[int] = field(default_factory=list)  # rounds at which the schedule of the learning rate begins anew
+
+    # What is decided as the run goes, and does not follow from the configuration. Checkpoints keep it for replays.
     decisions: dict[str, list] = field(default_factory=dict)
     _kept: dict[str, Any] = field(default_factory=dict, repr=False)
-    blueprint: dict[str, Any] = field(default_factory=dict, repr=False)
-    published: dict[str, Any] | None = None
-    corrections: Corrections | None = None
-    class_counts_C: Tensor | None = None
 
     def once(self, name: str, compute: Callable[[], T]) -> T:
         """Return ``compute()``, cached under ``name``. Algorithms use this for what they derive from the configuration.
