@@ -25,9 +25,9 @@ from decentralized.benchmarks.cifar_arrays import VAL_FRACTION, register_archive
 from decentralized.benchmarks.harness import OwnOptions, Report, benchmark, option
 from decentralized.benchmarks.learning.four_data_sets import offer_data_set
 from decentralized.benchmarks.pruning.memorizing import WIDE, offer_features, score_alike
+from decentralized.benchmarks.scores.stages import run_stage2
 from decentralized.benchmarks.stored_results import load_result
 from decentralized.benchmarks.tables import Table
-from decentralized.pruning.jobs.prune import run_stage2
 from decentralized.scoring.stage1 import Stage1, open_stage1
 from decentralized.storage.pruning_sentences import format_share
 from decentralized.utils.config.parser import parse

@@ -21,11 +21,11 @@ import numpy as np
 from decentralized.attribution.worker_advice import CLEAN, DROP, KEEP, compare_with_others, tabulate_workers
 from decentralized.benchmarks.cifar_arrays import register_images
 from decentralized.benchmarks.harness import POSITIVE, OwnOptions, Report, benchmark, option
+from decentralized.benchmarks.scores.stages import run_stage2
 from decentralized.benchmarks.stored_results import load_result
 from decentralized.benchmarks.tables import Table
 from decentralized.labels.record_store import load_record
 from decentralized.pruning.jobs.dropped_workers import plan_without
-from decentralized.pruning.jobs.prune import run_stage2
 from decentralized.pruning.outputs.worker_table import load_worker_verdict, read_profiles
 from decentralized.pruning.retraining import train_again
 from decentralized.scoring.stage1 import Stage1, open_stage1

@@ -24,12 +24,11 @@ from torch import Tensor
 
 from decentralized.benchmarks.common import cell, format_interval
 from decentralized.benchmarks.harness import POSITIVE, FurtherOptions, Report, benchmark, option
-from decentralized.benchmarks.scores.stages import COMMON, METHODS, open_stages, parse_temporary
+from decentralized.benchmarks.scores.stages import COMMON, METHODS, open_stages, parse_temporary, run_stage2
 from decentralized.benchmarks.tables import Table
 from decentralized.data.core.arrays import Arrays
 from decentralized.data.corruption import corrupt
 from decentralized.pruning.choosing.ratio_choice import choose_ratio
-from decentralized.pruning.jobs.prune import run_stage2
 from decentralized.scoring.audit import audit, find_flipped_labels
 from decentralized.scoring.stage1 import open_stage1
 from decentralized.utils.config.pruning_flags import PruningConfig

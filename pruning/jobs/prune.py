@@ -14,9 +14,8 @@ from decentralized.attribution.dice import score_centred_pairs, score_worker_pai
 from decentralized.pruning.choosing.kept_samples import select_stage2
 from decentralized.pruning.choosing.ratio_choice import count_choosing_folds
 from decentralized.pruning.outputs.stage2_results import publish_stage2
-from decentralized.pruning.retraining import train_again, train_and_compare
+from decentralized.pruning.retraining import train_and_compare
 from decentralized.pruning.rules.kept_counts import check_share
-from decentralized.pruning.stage2.stage2_run import Trained
 from decentralized.scoring.formulas import is_centred
 from decentralized.scoring.own_methods import describe_formula
 from decentralized.scoring.reliability import doubt_scores
@@ -40,11 +39,6 @@ def prune(
     comparison = train_and_compare(stage1, select_stage2(stage1, method, ratio), reuse, tried_shares=shares)
     publish_stage2(stage1, comparison)
     return comparison
-
-
-def run_stage2(stage1: Stage1, method: str, ratio: Share, reuse: bool = False) -> Trained:
-    """Train on the samples that a method keeps, without controls. ``reuse``: as of :func:`prune`."""
-    return train_again(stage1, select_stage2(stage1, method, ratio), reuse)
 
 
 def check_ratios(stage1: Stage1) -> None:
