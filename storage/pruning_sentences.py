@@ -558,17 +558,15 @@ def describe_savings(saved: Mapping[str, Sequence[int]]) -> str:
     return f"{removed}, but saved no time: stage 2 makes {steps}" if kept < samples else ""
 
 
-def describe_comparison(record: Mapping[str, Any], has_advice: bool = True) -> str:
-    """Return a table of the trainings of a comparison, of one run or over seeds, and its verdict. ``has_advice``: also
-    suggest what to try next."""
+def describe_comparison(record: Mapping[str, Any]) -> str:
+    """Return a table of the trainings of a comparison, of one run or over seeds, and its verdict. What to try next is
+    left to the report."""
     metric = Metric.of(record if "metric" in record else record["stage1"])
     rows = [["training", "samples", f"test {metric.words}", "test loss"], *_tabulate_stages(record, metric)]
     lines = [align_columns(rows), record["verdict"]]
     if (saved := record.get("saved")) and saved["rounds"][1] < saved["rounds"][0] and not has_fallen_back(record):
         lines.append(describe_savings(saved))
     lines.append(describe_growing_cost(record, record["ratio"]))
-    if has_advice:
-        lines += suggest_pruning(record, record["ratio"])
     return "\n".join(filter(None, lines))
 
 

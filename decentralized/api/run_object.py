@@ -508,11 +508,8 @@ class Run:
             check_ratios(stage1)
             announce_selections(stage1.config, stage1.job)
             record = prune(stage1, method, keep, reuse=True)
-            if not stage1.config.quiet:
-                advice = pruning_sentences.suggest_pruning(record, record["ratio"])
-                advice.append(pruning_sentences.advise_score_control(record | {"control_flags": None}, self.stage))
-                for line in filter(None, [pruning_sentences.describe_growing_cost(record, record["ratio"]), *advice]):
-                    say(line)
+            if not stage1.config.quiet and (cost := pruning_sentences.describe_growing_cost(record, record["ratio"])):
+                say(cost)
             result = pruning_sentences.find_result(record)
             if result != "stage2":
                 say(record["verdict"])

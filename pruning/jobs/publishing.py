@@ -19,13 +19,7 @@ from decentralized.scoring.stage1 import FinishedRun, Stage1, sheet_of
 from decentralized.storage.cleaned_files import find_latest
 from decentralized.storage.folder_reader import RunFolder
 from decentralized.storage.later_model import locate_new_model
-from decentralized.storage.pruning_sentences import (
-    advise_score_control,
-    describe_comparison,
-    find_result,
-    has_fallen_back,
-    recommend_stage1,
-)
+from decentralized.storage.pruning_sentences import describe_comparison, find_result, has_fallen_back, recommend_stage1
 from decentralized.storage.run_result import Metric, Result
 from decentralized.storage.score_files import name_with_formula
 from decentralized.storage.sentences import announce_drawing, compare_forecasts, describe_old_report
@@ -68,9 +62,7 @@ def print_comparison(stage1: FinishedRun, comparison: dict[str, Any]) -> None:
     """Print the table, the verdict and the new models."""
     if compared := compare_forecasts(Result.of(stage1.summary)):
         print(f"stage 1: {compared[0]}")
-    print(describe_comparison(comparison, has_advice(stage1)))
-    if has_advice(stage1) and (advice := advise_score_control(comparison, stage1.run_dir)):
-        print(advice)
+    print(describe_comparison(comparison))
     print(describe_new_model(stage1, comparison))
     if setback := describe_setback(stage1, comparison):
         print(setback)

@@ -29,12 +29,7 @@ STAGES = ("stage2", "control", "stage1")
 def summarize_comparisons(folder: Path, records: Sequence[dict[str, Any]]) -> str:
     """Write the comparison over seeds, and return it as lines."""
     record = merge_comparisons(folder, records)
-    lines = [
-        f"mean and standard deviation of {len(records)} seeds:",
-        pruning_sentences.describe_comparison(record),
-        pruning_sentences.advise_score_control(record, folder),
-    ]
-    return "\n".join(filter(None, lines))
+    return f"mean and standard deviation of {len(records)} seeds:\n{pruning_sentences.describe_comparison(record)}"
 
 
 def merge_comparisons(folder: Path, records: Sequence[dict[str, Any]]) -> dict[str, Any]:

@@ -1,5 +1,6 @@
 """Follow the remedy that a warning or a refusal prints, and see that it works."""
 
+import html
 import re
 import shlex
 import shutil
@@ -80,14 +81,15 @@ def test_a_run_that_is_overwritten_with_another_seed_can_be_pruned_again(tmp_pat
 
 @pytest.mark.slow
 @pytest.mark.parametrize("flags", ["--train_ratio 0.3", "--train_ratio 0.5 --selection cover --stage2_epochs 1"])
-def test_the_printed_command_separates_the_scores_from_the_selection(capsys, copy_run, finished_run, flags):
+def test_the_reports_command_separates_the_scores_from_the_selection(capsys, copy_run, finished_run, flags):
     run = copy_run(finished_run)
     assert main_pruned.main(f"--stage1_dir {run} --pruning_algorithm if {flags} --plots") == 0
     shown = capsys.readouterr().out
-    [command] = re.findall("to see what the scores add: python main_pruned.py (.*)", shown)
+    page = html.unescape((run / "report.html").read_text())
+    [command] = re.findall("To see what the scores add: python main_pruned.py ([^<]*)", page)
     selection = "cover" if "cover" in flags else "triage"
     assert f"{selection} also has rules that ignore the scores, such as the label check" in shown
-    assert "--pruning_algorithm if random_scores" in (run / "report.html").read_text()
+    assert "--pruning_algorithm if random_scores" in command and "random_scores" not in shown
     before = {path.name: load(path / "summary.json") for path in run.glob("stage2*")}
     assert main_pruned.main([*shlex.split(command), "--no-plots"]) == 0
     assert "without real scores" in capsys.readouterr().out
