@@ -64,7 +64,7 @@ def test_each_worker_grows_from_its_cover_to_its_share_and_the_result_states_the
     capsys.readouterr()
     prune(tmp_path, *GROW, "--no-quiet")
     printed = capsys.readouterr()
-    assert "up to 4 trainings" in printed.out and "often keeps better samples" not in printed.out
+    assert "up to 4 trainings" in printed.out
     assert "growing the kept samples" in printed.err
     assert load(folder / "comparison.json")["trainings"] == 4
 
@@ -211,10 +211,11 @@ def test_ridge_a_frozen_network_and_workers_that_train_alone(tmp_path, short_tra
 
 
 @pytest.mark.slow
-def test_a_program_hears_of_growing_and_of_its_cost(tmp_path, capsys):
+def test_the_report_suggests_growing_and_a_program_hears_of_its_cost(tmp_path, capsys):
     run = train("digits", tmp_path, model="mlp", epochs=10, max_train=300)
     run.prune("cascade", keep=0.05, control=False, quiet=False)
-    assert capsys.readouterr().err.count("often keeps better samples") == 1
+    assert "often keeps better samples" not in capsys.readouterr().err
+    assert "often keeps better samples" in run.report().read_text()
     run.prune("cascade", keep=0.3, selection="grow", control=False, quiet=False)
     assert "cost: up to 4 trainings" in capsys.readouterr().err
 
