@@ -3,8 +3,7 @@
 sample with a positive score lowers the expected error on the validation samples, or their loss if they have no classes.
 
     python main_pruned.py --pruning_algorithm if --train_ratio auto  remove what harms
-    python main_pruned.py --pruning_algorithm if dice delete         compare methods
-    python main_pruned.py --train_ratio 0.3 0.6 --seeds 3 --list     print a command for each run, for a job array
+    python main_pruned.py --pruning_algorithm if dice delete         compare methods; --list prints a job array
     python main_pruned.py --wrong_labels relabel                     correct wrong labels
     python main_pruned.py --audit                                    test the scores
     python -m visualization.plot_utils results/NAME --loss           plot the saved loss curves
