@@ -8,12 +8,14 @@ defaults that follow from these. A grid that is continued keeps the settings tha
 from __future__ import annotations
 
 import contextlib
+import dataclasses
 from collections.abc import Mapping, Sequence
 from typing import Any
 
+from decentralized.training.core.data_split import resolve_workers
 from decentralized.utils.args import Config
 from decentralized.utils.config.conditions import without_effect
-from decentralized.utils.config.defaults import choose_defaults, is_default, needs_data_size
+from decentralized.utils.config.defaults import choose_defaults, find_default, is_default, needs_data_size
 from decentralized.utils.config.named_run import list_continued_cells, read_planned_seeds
 from decentralized.utils.config.parser import make_config
 from decentralized.utils.config.skew_flags import REMEDIES
@@ -41,8 +43,17 @@ def read_shared_settings(command: type[Config], flags: Mapping[str, Any]) -> dic
     stages = cells[0].list_first_stages()
     if hasattr(command, "stage") and len(stages) == 1 and not read_planned_seeds(stages[0]):
         settings.pop("seeds", None)  # with prunings, a single seed has a folder too
-    idle = dict(without_effect(first, settings))
-    return {name: value for name, value in settings.items() if name not in idle and not is_default(first, name)}
+    following = {*dict(without_effect(first, settings)), *list_fitted_settings(first)}
+    return {name: value for name, value in settings.items() if name not in following and not is_default(first, name)}
+
+
+def list_fitted_settings(config: Config) -> list[str]:
+    """Return the settings of a stored run that the data would give again. As flags, they would rename an experiment."""
+    names = [name for name in ("epochs", "min_shard") if find_default(Config, vars(config), name) is None]
+    if not names:
+        return []
+    fitted = resolve_workers(dataclasses.replace(config, **dict.fromkeys(names)))
+    return [name for name in names if getattr(fitted, name) == getattr(config, name)]
 
 
 def choose_shared_settings(command: type[Config], cells: Sequence[Flags], stored: Flags) -> list[dict[str, Any]]:

@@ -69,7 +69,8 @@ def prepare_run(
     job = build(config, execution) if stored is None else stored.build_job()
     if stored is None and RunFolder(run_dir).is_stage1:
         check_new_run(config)
-        check_new_data(job.dataset.notes)
+        if not config.recorded_reading:  # a further seed of an older run must read the data as that did
+            check_new_data(job.dataset.notes)
     elif stored is None and getattr(config, "model_B", None):
         check_lora(config)
     check_algorithm(job)

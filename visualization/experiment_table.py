@@ -220,7 +220,7 @@ def describe_unequal_trainings(settings: Sequence[Setting]) -> list[str]:
 def list_unfinished(settings: Sequence[Setting]) -> list[str]:
     """Return a line for each row that has fewer seeds than others."""
     seeds = max(setting.seeds for setting in settings)
-    return [f"{row.name}: only {count_noun(row.seeds, 'seed')} finished" for row in settings if row.seeds < seeds]
+    return [f"{row.name} has only {count_noun(row.seeds, 'seed')}" for row in settings if row.seeds < seeds]
 
 
 def list_table_notes(settings: Sequence[Setting], experiment: Experiment) -> list[str]:

@@ -1,5 +1,7 @@
 """What is refused before a new run trains, and what is said as soon as it has."""
 
+import json
+
 import numpy as np
 import pytest
 
@@ -69,6 +71,30 @@ def test_a_stored_run_with_a_further_part_goes_on(tmp_path, monkeypatch, capsys)
     assert main.main([*words, "--epochs", "2", "--resume"]) == 0
     assert "'other' in the column 'split'" in refused(capsys, main.main([*words, "--overwrite"]))
     assert load(tmp_path / "run/stage1/summary.json")["epochs"] == 2
+
+
+@pytest.mark.slow
+@pytest.mark.filterwarnings("ignore")
+def test_an_older_run_with_a_further_part_gets_another_seed(tmp_path, monkeypatch):
+    table = save(tmp_path / "rows.csv", make_features().assign(label=LABELS, split=[*SPLIT[2:], "other", "other"]))
+    words = f"--dataset_path {table} --results_dir {tmp_path} --run_name run --num_workers 1 --epochs 1 --no-plots"
+    with monkeypatch.context() as patch:
+        patch.setattr(runner, "check_new_data", lambda notes: None)
+        assert main.main([*words.split(), "--seeds", "2"]) == 0
+    for path in tmp_path.rglob("config.json"):
+        path.write_text(json.dumps(load(path) | {"format": 20}))
+    assert main.main([*words.split(), "--seeds", "3", "--resume"]) == 0
+    assert (tmp_path / "run/seed-2/stage1/summary.json").is_file()
+
+
+@pytest.mark.slow
+@pytest.mark.filterwarnings("ignore")
+def test_a_repeated_experiment_on_a_table_is_no_new_one(tmp_path):
+    table = save(tmp_path / "rows.csv", make_features().assign(label=LABELS))
+    words = f"--dataset_path {table} --results_dir {tmp_path} --run_name run --num_workers 2 --max_rounds 2 --no-plots"
+    for _ in range(2):
+        assert main.main([*words.split(), "--lr", "0.01", "0.02"]) == 0
+    assert [path.name for path in tmp_path.glob("run/experiment*.json")] == ["experiment.json"]
 
 
 def test_labels_of_arrays_are_no_column(tmp_path, capsys):

@@ -150,6 +150,8 @@ def test_a_run_records_what_was_dropped_and_mixed_precision_is_no_difference(tmp
 
 @pytest.mark.slow
 def test_compiled_parts_train_as_they_are_written(tmp_path):
+    torch.compiler.reset()
+    torch.compiler.set_stance("default")  # earlier tests have built runs outside of a command, which keeps the stance
     graphs = []
 
     def count_graphs(graph, _):
