@@ -93,7 +93,10 @@ def write_joined_table(path: Path, record_paths: Sequence[Path], methods: Sequen
         experiment = RunFolder.read_experiment(record_path)
         own_notes = experiment_table.list_table_notes(read_settings(record_path.parent, experiment), experiment)
         notes += [f"in {name}, {note}" if len(record_paths) > 1 else note for note in own_notes]
-    experiment_table.write_latex(path, stack_experiments(record_paths, methods), notes)
+    rows = stack_experiments(record_paths, methods)
+    if len(record_paths) > 1:
+        notes += experiment_table.list_unfinished(rows)
+    experiment_table.write_latex(path, rows, notes)
     return path
 
 
