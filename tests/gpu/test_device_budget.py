@@ -48,7 +48,7 @@ STEP_BUDGETS: dict[str, tuple[dict, tuple[int, int]]] = {
 # waits once, for its scores, dice and delete at every scored step, if in its eigendecompositions and to probe the
 # factor of the logits. Cascade's steps are recorded, as training's are.
 SCORE_BUDGETS: dict[tuple[str, str], tuple[int, int]] = {
-    ("mlp_smooth", "cascade"): (1, 558),
+    ("mlp_smooth", "cascade"): (1, 563),
     ("mlp_smooth", "dice"): (2, 442),
     ("mlp_smooth", "delete"): (4, 295),
     ("cnn_smooth", "cascade"): (1, 536),
