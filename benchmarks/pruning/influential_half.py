@@ -114,13 +114,6 @@ for name, (data, training, shares) in MEMORIZING.items():
     rivals += tuple(Choice("el2n", share, "ccs", option=(f"cutoff={cut}",)) for share in shares for cut in CCS_CUTS)
     SETTINGS[f"memorized_{name}"] = Setting(data, training, by_if, seeds=3)
     SETTINGS[f"baselines_{name}"] = Setting(data, training, rivals, seeds=1, run=f"memorized_{name}")
-CONVERGED = "--model resnet18 --amp --val_fraction 0.02 --batch_size 64"
-SETTINGS["resnet18"] = Setting(
-    "cifar10", CONVERGED, tuple(Choice(method, share) for share in (0.5, 0.2) for method in ("if", "random")), seeds=1
-)
-SETTINGS["rivals_resnet18"] = Setting(
-    "cifar10", CONVERGED, (Choice(RANDOM_SCORES, selection="dual"), Choice("dice"), Choice("delete")), 1, "resnet18"
-)
 
 
 class Options(OwnOptions):
