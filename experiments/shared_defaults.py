@@ -50,9 +50,13 @@ def read_shared_settings(command: type[Config], flags: Mapping[str, Any]) -> dic
 def list_fitted_settings(config: Config) -> list[str]:
     """Return the settings of a stored run that the data would give again. As flags, they would rename an experiment."""
     names = [name for name in ("epochs", "min_shard") if find_default(Config, vars(config), name) is None]
-    if not names:
+    unsettled: dict[str, Any] = dict.fromkeys(names)
+    if not unsettled:
         return []
-    fitted = resolve_workers(dataclasses.replace(config, **dict.fromkeys(names)))
+    try:
+        fitted = resolve_workers(dataclasses.replace(config, **unsettled))
+    except UsageError:  # the data may have moved to where this command reads them
+        return []
     return [name for name in names if getattr(fitted, name) == getattr(config, name)]
 
 
