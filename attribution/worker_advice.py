@@ -122,7 +122,9 @@ def advise(profiles: Profiles, verdict: WorkerVerdict, k: int) -> tuple[str, str
 
 def describe_many_suspects(profiles: Profiles, verdict: WorkerVerdict, k: int) -> str:
     """Return the numbers by which a worker has many suspect labels, or nothing if it has not."""
-    size, suspects, excess = max(profiles.size_N[k], 1), profiles.suspects_N[k], profiles.excess_N[k]
+    size = max(profiles.size_N[k], 1)
+    suspects = profiles.suspects_N[k]
+    excess = profiles.excess_N[k]
     words = f"{100 * suspects / size:.0f} % of its labels are suspect"
     if excess >= CLEAR_EXCESS * size and excess > SIGNIFICANCE * np.sqrt(suspects):
         return f"{words}, {100 * excess / size:.0f} points more than the others' rates explain"

@@ -23,7 +23,10 @@ from decentralized.workers.engines.row_layout import RowLayout
 from decentralized.workers.optimizers import Optimizer
 from decentralized.workers.worker_vision import Fleet
 
-SAMPLES, FEATURES, HIDDEN, CLASSES = 6, 4, 5, 3
+SAMPLES = 6
+FEATURES = 4
+HIDDEN = 5
+CLASSES = 3
 STEPS = 3
 RATE = 0.01
 INPUT_SCALE = 100.0  # gives the first gradient a norm of over 20, so that the usual bounds of clipping act

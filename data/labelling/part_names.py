@@ -92,8 +92,8 @@ def say_parts(parts: Mapping[str, str]) -> list[str]:
 def say_unknown_part(
     column: str, cells: Iterable[str], places: Iterable[str], parts: Mapping[str, str] = PARTS
 ) -> list[Note]:
-    """Return a note on the first cell that is no part, in a column that seems to hold parts. Such a column does not
-    split the data, so the note stops a new run. ``places``: where each cell lies."""
+    """Return a note on the first value of a split column that is not train, val or test. Such a column cannot split
+    the data, so the note stops a new run. ``places``: where each cell lies."""
     cells = list(cells)
     counts = Counter(cell.lower() for cell in cells if cell)
     named_parts = {parts[word] for word in counts if word in parts}

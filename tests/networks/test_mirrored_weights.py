@@ -8,7 +8,7 @@ import torch
 from decentralized import main_pruned
 from decentralized.data.tasks.classification import Classification
 from decentralized.networks import load_model
-from decentralized.training.setup.first_network import make_network, start_of
+from decentralized.training.setup.first_network import derive_start_seed, make_network
 from decentralized.utils.args import Config
 from decentralized.utils.config.parser import parse
 from tests.command import load, train
@@ -41,7 +41,7 @@ def test_the_seed_decides_the_weights_and_the_flag_gives_those_of_torchvision():
 
     assert torch.equal(read(make_squeezenet()), read(make_squeezenet()))
     assert not torch.equal(read(make_squeezenet()), read(make_squeezenet(seed=1)))
-    plain = load_model("squeezenet", 2, (3, 32, 32), seed=start_of(0))
+    plain = load_model("squeezenet", 2, (3, 32, 32), seed=derive_start_seed(0))
     assert torch.equal(read(make_squeezenet(flags=["--no-mirrored_weights"])), read(plain))
 
 

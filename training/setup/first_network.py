@@ -64,8 +64,11 @@ def prepare_network(
     config: Config, split: DataSplit, samples: Samples, test_samples: Samples, device: torch.device
 ) -> Network:
     """Return the network of a run, ready for its first step. Raise :class:`UsageError` if it does not fit the data."""
-    dataset, task, shape = split.dataset, split.dataset.task, samples.shape
-    data_sizes, form = dataset.kind.list_sizes(dataset), dataset.reading.get("form")
+    dataset = split.dataset
+    task = dataset.task
+    shape = samples.shape
+    data_sizes = dataset.kind.list_sizes(dataset)
+    form = dataset.reading.get("form")
 
     # 1. Make it.
     models = make_networks(config, task, shape, data_sizes, form)
@@ -98,9 +101,9 @@ def prepare_network(
 
         for model in models:
             start_new_head(model, config.optimizer, inputs_4)
-    plan = find_continued_blueprint(config) or plan_network(config, sizes_of(config, data_sizes))
+    plan = find_continued_blueprint(config) or plan_network(config, list_network_sizes(config, data_sizes))
     plan.setdefault("adaptation", plan_adaptation(config, task, shape))
-    blueprint = describe_blueprint(config, models[0], plan | {"form": form}, start_of(config.seed), shape)
+    blueprint = describe_blueprint(config, models[0], plan | {"form": form}, derive_start_seed(config.seed), shape)
     published = getattr(models[0], "published", None)
 
     # 4. Set aside what is not trained.
@@ -111,7 +114,7 @@ def prepare_network(
         models = [make_last_layer(model, frozen) for model in models]
         inputs_4 = take_inputs(samples, used_ids[:4], models[0])
     if len(models) > 1 and not config.start_weights:
-        models = separate_starts(config, models, [start_of(config.seed, k) for k in range(len(models))])
+        models = separate_starts(config, models, [derive_start_seed(config.seed, k) for k in range(len(models))])
     shared_digest = None
     if config.stages == 1 and len(models) == 1:
         share_frozen_parts(models[0])
@@ -144,12 +147,12 @@ def make_networks(
             mark_head(model, blank(model, shape))
     fresh: list[list[str]] = [[]]
     if config.weights:
-        fresh = [load_weights(config, model, start_of(config.seed, k)) for k, model in enumerate(models)]
+        fresh = [load_weights(config, model, derive_start_seed(config.seed, k)) for k, model in enumerate(models)]
     if config.trainable == "lora":
         from decentralized.extras.hub.lora import add_lora
 
         for k, model in enumerate(models):
-            add_lora(model, config.lora_rank, start_of(config.seed, k))
+            add_lora(model, config.lora_rank, derive_start_seed(config.seed, k))
     if fresh[0]:
         more = f" and {len(fresh[0]) - 3} more" if len(fresh[0]) > 3 else ""
         warnings.warn(
@@ -165,8 +168,8 @@ def make_network(
     data_sizes: Mapping[str, int] | None = None, form: Mapping[str, Any] | None = None,
 ) -> nn.Module:  # fmt: skip
     """Return the network that worker k of a run of this seed starts from."""
-    start = start_of(seed, k)
-    plan = plan_network(config, sizes_of(config, data_sizes or {}))
+    start = derive_start_seed(seed, k)
+    plan = plan_network(config, list_network_sizes(config, data_sizes or {}))
     model = load_model(
         config.model, task.num_outputs, shape, config.pretrained, seed=start, sizes=plan["sizes"],
         smooth=plan["smooth_layers"], form=form, options=plan["options"],
@@ -240,12 +243,12 @@ def warn_of_large_rate(config: Config) -> None:
         )
 
 
-def start_of(seed: int, k: int = 0) -> int:
+def derive_start_seed(seed: int, k: int = 0) -> int:
     """Return the seed of the initialization of worker k in a run of this seed."""
     return derive_seed(seed, "init", k) % 2**32
 
 
-def sizes_of(config: Config, data_sizes: Mapping[str, int]) -> dict[str, Any]:
+def list_network_sizes(config: Config, data_sizes: Mapping[str, int]) -> dict[str, Any]:
     """Return the sizes that a network is asked for beside the shape of its samples: by the data, and by flags."""
     sizes = {**data_sizes, "head_scale": config.head_scale, **select_group(config, SizeFlags)}
     if config.model.startswith("timm:") and config.pretrained:

@@ -17,7 +17,7 @@ def check_new_run(config: Config) -> None:
 
 
 def check_new_data(notes: Iterable[str], advice: str = "") -> None:
-    """Raise :class:`UsageError` where a reader has noted that the data may be meant otherwise."""
+    """Raise :class:`UsageError` where a reader has noted that its input is ambiguous."""
     for note in notes:
         if get_kind(note) == NoteKind.UNCLEAR:
             raise UsageError(f"{note}. {advice}".strip())

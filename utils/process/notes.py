@@ -20,7 +20,7 @@ class NoteKind(enum.StrEnum):
     SHARED_GROUPS = "shared groups"  # test rows have the group of a training row
     SHARED_COPIES = "shared copies"  # test or validation samples have copies in the training set
     SLIP = "slip"  # an owner seems to use other units or words than the others
-    UNCLEAR = "unclear"  # the data may be meant otherwise than they are read, so only a stored run goes on with them
+    UNCLEAR = "unclear"  # the input is ambiguous: a new run is refused, and a stored run goes on
 
 
 class Note(str):

@@ -9,7 +9,7 @@ from decentralized.extras.hub.new_head import measure_feature_length, start_new_
 from decentralized.networks import head, load_model
 from decentralized.training.setup.adaptation import plan_adaptation
 from decentralized.training.setup.build import build
-from decentralized.training.setup.first_network import sizes_of
+from decentralized.training.setup.first_network import list_network_sizes
 from decentralized.utils.args import Config
 from decentralized.utils.config.network_kinds import HUB_FEATURE_LENGTH
 from decentralized.utils.config.parser import make_config
@@ -35,7 +35,7 @@ def test_an_image_network_of_the_hub_is_fine_tuned_gently(flags, is_gentle, tmp_
 @pytest.mark.slow
 def test_a_frozen_transformer_of_timm_follows_the_image_size():
     config = make_config(Config, {"model": "timm:vit_small_patch14_dinov2", "protocol": "ridge", "image_size": 56})
-    assert load_model(config.model, 2, (3, 56, 56), sizes=sizes_of(config, {})).patch_embed.num_patches == 16
+    assert load_model(config.model, 2, (3, 56, 56), sizes=list_network_sizes(config, {})).patch_embed.num_patches == 16
 
 
 @pytest.mark.slow
